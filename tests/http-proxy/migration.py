@@ -20,7 +20,8 @@ def canonical_keys(node: Node) -> None:
     data = b'{"type":"JSON","data":%b}' % escaped
     for proxy in (node.http, canonical):
         proxy.call("POST", "/topics/keys", b'{"records":[{"key":%b,"value":%b}]}' % (escaped, escaped), media("json")).expect()
-        proxy.call("POST", f"/v3/clusters/{cluster}/topics/keys/records", b'{"key":%b,"value":%b}' % (data, data), "application/json").expect()
+        record = b'{"key":%b,"value":%b}' % (data, data)
+        proxy.call("POST", f"/v3/clusters/{cluster}/topics/keys/records", record, "application/json").expect()
     stored = [json.loads(line) for line in node.tool("consume keys --to-end --output json")]
     assert [it["key"] for it in stored] == [escaped.decode()] * 2 + ['"Zürich/R&D+"'] * 2, stored
     assert {it["value"] for it in stored} == {escaped.decode()}

@@ -118,5 +118,5 @@ def memory(site: Site) -> None:
             assert all(pool.map(Instance.values, instances, [f"timeout=60000&max_bytes={max_bytes}"] * 1000))
         status = Path(f"/proc/{node.process.pid}/status").read_text()
         peak, code = (int(re.findall(rf"{name}:\s+(\d+)", status)[0]) >> 10 for name in ("VmHWM", "RssFile"))
-        print(f"  {callers} callers, max_bytes={max_bytes}: {time.monotonic() - started:.0f} s; at most {peak} MiB, of which {code} are code")
+        print(f"  {callers} callers, max_bytes={max_bytes}: {time.monotonic() - started:.0f} s; peak {peak} MiB, including {code} of code")
         assert peak <= 256

@@ -27,7 +27,8 @@ def webhooks(site: Site) -> None:
 def signed_bodies(node: Node) -> None:
     names = "Authorization Proxy-Authorization Cookie X-Api-Key X-Gitlab-Token Keep-Alive TE X-Own X-Other X-Hop".split()
     hidden = dict.fromkeys(names, "hidden") | {"Connection": "close, X-Hop"}
-    bodies = [(PLAIN, "identity", EVENT), (FORM, "identity", b"text=a+b%21&x="), (PLAIN, "gzip", gzip.compress(EVENT)), ("", "identity", b"")]
+    bodies = [(PLAIN, "identity", EVENT), (FORM, "identity", b"text=a+b%21&x=")]
+    bodies += [(PLAIN, "gzip", gzip.compress(EVENT)), ("", "identity", b"")]
     for offset, (kind, encoding, body) in enumerate(bodies):
         response = node.http.call("POST", "/webhooks/signed", body, kind, X_Signature=signature(body), Content_Encoding=encoding, **hidden)
         assert response.expect() == {"topic": "signed", "partition": 0, "offset": offset}
@@ -40,7 +41,8 @@ def signed_bodies(node: Node) -> None:
 
 
 def keys(node: Node) -> None:
-    expected = {"key=a%20b&sender=1": "a b", "key_header=X-Shop": "tea", "key_field=shop.city": "Zürich", "key_field=records[0].id": "12.50"}
+    expected = {"key=a%20b&sender=1": "a b", "key_header=X-Shop": "tea"}
+    expected |= {"key_field=shop.city": "Zürich", "key_field=records[0].id": "12.50"}
     expected["key_field=$.shop.city"] = "Zürich"
     keyless = ["key_field=absent", "key_field=none", "key_field=shop", "key_header=X-Absent"]
     for query in [*expected, *keyless]:
@@ -73,7 +75,8 @@ def alertmanager(site: Site) -> None:
     hook = {"url": f"{node.http.url}/webhooks/alerts?key_field=groupLabels.alertname", "http_config": {"bearer_token": "hidden"}}
     route = {"receiver": "milena", "group_by": ["alertname"], "group_wait": "0s"}
     (site.directory / "alerts.yml").write_text(json.dumps({"route": route, "receivers": [{"name": "milena", "webhook_configs": [hook]}]}))
-    flags = ["--config.file=alerts.yml", "--storage.path=alerts", "--cluster.listen-address=", f"--web.listen-address=127.0.0.1:{sender.port}"]
+    flags = ["--config.file=alerts.yml", "--storage.path=alerts", "--cluster.listen-address="]
+    flags.append(f"--web.listen-address=127.0.0.1:{sender.port}")
     site.start(["prometheus-alertmanager", *flags])
     until("Alertmanager", lambda: sender.call("GET", "/-/ready").status == 200)
     names = [f"alert-{number}" for number in range(60)]

@@ -1,5 +1,6 @@
 //! A limit on the memory that many clients of one process hold in responses.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,6 +19,10 @@ pub struct MemoryBudget {
     /// Includes the buffers that could not wait for `room`, such as decompressed batches.
     used: Arc<AtomicUsize>,
 }
+
+// `ClientConfig` has these traits, which the semaphore lacks with Tokio's feature `parking_lot`. A panic leaves the counts correct.
+impl UnwindSafe for MemoryBudget {}
+impl RefUnwindSafe for MemoryBudget {}
 
 /// Counts bytes as used until it is dropped.
 #[derive(Debug)]

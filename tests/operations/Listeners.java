@@ -34,10 +34,13 @@ public class Listeners {
     @Bean
     ConcurrentKafkaListenerContainerFactory<String, String> kafkaListenerContainerFactory(KafkaTemplate<String, String> template) {
         // After a failure, Spring fetches the rest of the poll again.
-        Map<String, Object> options = Map.of("bootstrap.servers", bootstrap, "auto.offset.reset", "earliest", "max.poll.records", 1);
+        Map<String, Object> options =
+            Map.of("bootstrap.servers", bootstrap, "auto.offset.reset", "earliest", "max.poll.records", 1, "fetch.max.wait.ms", 100);
         var factory = new ConcurrentKafkaListenerContainerFactory<String, String>();
         factory.setConsumerFactory(new DefaultKafkaConsumerFactory<>(options, new StringDeserializer(), new StringDeserializer()));
         factory.setCommonErrorHandler(new DefaultErrorHandler(new DeadLetterPublishingRecoverer(template), new FixedBackOff(0, 0)));
+        // A retry topic is resumed only between polls.
+        factory.getContainerProperties().setPollTimeout(100);
         return factory;
     }
 
@@ -56,7 +59,8 @@ public class Listeners {
             System.out.println("processed " + record.topic() + " " + record.partition() + " " + record.key() + " " + headers);
         }
 
-        @RetryableTopic(attempts = "2", autoCreateTopics = "false", kafkaTemplate = "kafkaTemplate")
+        @RetryableTopic(attempts = "2", backOff = @BackOff(delay = 1), autoCreateTopics = "false",
+            autoStartDltHandler = "false", kafkaTemplate = "kafkaTemplate")
         @KafkaListener(id = "retrying", topics = "payments")
         public void retrying(ConsumerRecord<String, String> record) {
             plain(record);

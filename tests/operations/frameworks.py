@@ -21,7 +21,8 @@ def frameworks(site: Site) -> None:
 
 
 def wait_for_letters(milena: Commands, topic: str, origin: str, cause: str) -> None:
-    until(f"the letters in {topic}", lambda: milena.count(topic) == LETTERS)
+    for count in range(50, LETTERS + 1, 50):
+        until(f"{count} letters in {topic}", lambda count=count: milena.count(topic) >= count)
     [row] = json.loads(milena.run(f"dead-letters list --topic {topic} --output json"))
     assert (row["origin"], row["cause"], row["letters"]) == (origin, cause, LETTERS), row
 

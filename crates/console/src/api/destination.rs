@@ -36,7 +36,7 @@ impl Destination<'_> {
     pub(super) async fn check(&self, partition: Option<i32>) -> Result<()> {
         let name = self.topic;
         let topic = user_topic(self.session, name).await.map_err(|failure| match failure.status {
-            StatusCode::NOT_FOUND => Failure::not_found(format_args!("topic {name} does not exist")),
+            StatusCode::NOT_FOUND => Failure::not_found(format_args!("UNKNOWN_TOPIC_OR_PARTITION: topic {name} does not exist")),
             _ => failure,
         })?;
         match partition.filter(|index| topic.partitions.iter().all(|partition| partition.index != *index)) {

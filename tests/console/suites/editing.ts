@@ -111,22 +111,22 @@ export function editing(): void {
 
   it("changes a replication factor, and refuses one below min.insync.replicas", async () => {
     const cluster = await Cluster.get();
-    await cluster.createTopic("ledger", "--partitions 2 --replication-factor 1 --config follower.replication.throttled.replicas=*");
-    await cluster.tool("produce ledger -p 0", [], `${"x".repeat(100_000)}\n`.repeat(50));
+    await cluster.createTopic("journals", "--partitions 2 --replication-factor 1 --config follower.replication.throttled.replicas=*");
+    await cluster.tool("produce journals -p 0", [], `${"x".repeat(100_000)}\n`.repeat(50));
     const brokers = "configs --alter --entity-type brokers --entity-default";
     await cluster.tool(`${brokers} --add-config follower.replication.throttled.rate=1024`);
-    await page.goto(`${cluster.url}/topics/ledger/partitions`);
+    await page.goto(`${cluster.url}/topics/journals/partitions`);
     await act("Change replication factor", { "Replication factor": "3" }, "Change");
     await see("remain to be copied");
     await inspect("topic-factor-progress");
     await cluster.tool(`${brokers} --delete-config follower.replication.throttled.rate`);
-    await cluster.expectOutput("topics --describe --topic ledger", /(Isr: \d,\d,\d.*){2}/s);
+    await cluster.expectOutput("topics --describe --topic journals", /(Isr: \d,\d,\d.*){2}/s);
     await act("Change replication factor", { "Replication factor": "1" }, "Change");
     await see("below the topic's min.insync.replicas of 2");
     await inspect("topic-factor");
     await fill({ "Replication factor": "2" });
     await click("Change");
-    await cluster.expectOutput("topics --describe --topic ledger", /ReplicationFactor: 2/);
+    await cluster.expectOutput("topics --describe --topic journals", /ReplicationFactor: 2/);
   });
 
   it("says that deleted records are held, and lists them", async () => {

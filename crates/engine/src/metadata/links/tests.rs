@@ -75,6 +75,8 @@ fn options_are_copied_or_reported() {
         ("segment.bytes", "2000000", false),
         ("segment.ms", "5000", true),
         ("min.insync.replicas", "3", true),
+        ("milena.leader.racks", "a", true),
+        ("milena.replication.route", "store", true),
         ("confluent.placement.constraints", "x", true),
     ];
     let notices = change(&mut metadata, None, orders(&[6], &options)).unwrap();

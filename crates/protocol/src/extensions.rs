@@ -85,6 +85,7 @@ fields! {
     CONTINUATION: "Fetch response to a follower, per partition", 10_000, "0.3.0", "The end of purged tombstones, or the start of the local log";
     PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "0.3.0", "The offset from which pipelined records were read";
     COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "0.4.0", "The end of the leader's compaction";
+    COMPACTED_EPOCHS: "Fetch response to a follower, per partition", 10_003, "0.8.0", "The leader epochs that begin in the compacted records, in the format of `leader-epoch-checkpoint`";
     MARKED_TOPIC: "WriteTxnMarkers, per topic", 10_000, "0.4.0", "The topic's ID";
     REUSED_FROM: "ReadShareGroupState, per partition", 10_000, "0.2.0", "The earlier use of a group's name";
 }

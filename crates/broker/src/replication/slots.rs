@@ -10,6 +10,7 @@ use std::time::Duration;
 use milena_config::broker_config::ReplicationConfig;
 use milena_config::throttle::Throttle as Side;
 use milena_engine::journal::Key;
+use milena_engine::log::Epochs;
 use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
 use milena_engine::replica::transit::RESPONSE_BYTES_MAX;
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
@@ -295,7 +296,7 @@ impl Slots {
             replicas.throttles.charge(Side::Follower, bytes.len() as u64);
         }
         let response = Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: Offset(data.log_start_offset) };
-        consistent(slot.partition.copy(replicas, (replicas.node.now(), self.waiter), (sent, response), turns))?;
+        consistent(slot.partition.copy(replicas, (replicas.node.now(), self.waiter), (sent, response), &epochs_in(data), turns))?;
         if is_stalled {
             slot.partition.on_stalled(replicas);
             return Err(PartitionError::DiskFull);
@@ -319,6 +320,11 @@ fn offset_in_extension(data: &PartitionData) -> Option<Offset> {
 
 fn compaction_in(data: &PartitionData) -> Option<Offset> {
     Some(Offset(i64::from_be_bytes(extensions::COMPACTED_TO.find(&data.unknown_tagged_fields)?[..].try_into().ok()?)))
+}
+
+/// Empty unless the records are compacted and the leader has release 0.8.0 or later.
+fn epochs_in(data: &PartitionData) -> Epochs {
+    extensions::COMPACTED_EPOCHS.find(&data.unknown_tagged_fields).and_then(|text| Epochs::parse(text).ok()).unwrap_or_default()
 }
 
 impl Slot {

@@ -12,7 +12,7 @@ use super::index::{IndexEntry, IndexWrite};
 use super::producers::{Marker, ProducerError};
 use super::read::RecentBatch;
 use super::segment::Segment;
-use super::{Effects, Log, time_index};
+use super::{Effects, Epochs, Log, time_index};
 use crate::planted::Planted;
 use crate::types::{LeaderEpoch, Now, Offset, ProducerId, Timestamp};
 
@@ -178,6 +178,15 @@ impl Log {
             return Err(AppendError::NotNext { expected: self.next, found });
         }
         self.place(now, header)
+    }
+
+    /// Adopts the epochs of `leader` that begin between the log's end and `batch`, which the caller appends next.
+    ///
+    /// Compaction can remove the first batches of an epoch. A replica that knew only the remaining batches would, as a leader, name
+    /// wrong points of divergence. Returns whether the epochs changed; recovery cannot derive that change from the batches.
+    pub fn adopt_epochs_before(&mut self, batch: RawBatch<'_>, leader: &Epochs) -> bool {
+        let gap = self.next..Offset(batch.first_field());
+        !gap.is_empty() && batch.header().is_ok_and(|header| self.epochs.fill_gap(leader, gap, LeaderEpoch(header.partition_leader_epoch)))
     }
 
     /// Places a verified batch from a leader or the journal, like [`Log::append_as_follower`], in any format.

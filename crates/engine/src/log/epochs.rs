@@ -2,6 +2,8 @@
 //!
 //! Source: KIP-101, KIP-279, KIP-320; semantics rule 89. Invariant: L4.
 
+use std::ops::Range;
+
 use super::checkpoint::{self, CheckpointError};
 use crate::types::{LeaderEpoch, Offset};
 
@@ -49,6 +51,27 @@ impl Epochs {
 
     pub fn latest(&self) -> Option<EpochStart> {
         self.entries.last().copied()
+    }
+
+    /// The epochs that begin at one of `offsets`.
+    #[must_use]
+    pub fn beginning_in(&self, offsets: Range<Offset>) -> Self {
+        let first = self.entries.partition_point(|entry| entry.start < offsets.start);
+        Self { entries: self.entries.iter().skip(first).take_while(|entry| entry.start < offsets.end).copied().collect() }
+    }
+
+    /// Adopts the epochs of `leader` that begin in `gap`, which precedes a batch of the epoch `next`. Returns whether anything changed.
+    ///
+    /// An entry that contradicts the batches around the gap is ignored.
+    pub(super) fn fill_gap(&mut self, leader: &Self, gap: Range<Offset>, next: LeaderEpoch) -> bool {
+        let previous = self.epoch_of(gap.start.plus(-1));
+        let mut changed = false;
+        for entry in leader.beginning_in(gap).entries {
+            if previous < Some(entry.epoch) && entry.epoch <= next {
+                changed |= self.observe(entry.epoch, entry.start, entry.start);
+            }
+        }
+        changed
     }
 
     /// Notes that `epoch` begins at `start`; `false` if it is known already, or older than the latest.
@@ -178,6 +201,32 @@ mod tests {
         assert!(!epochs.assign(LeaderEpoch(3), Offset(28)), "older");
         assert!(epochs.assign(LeaderEpoch(7), Offset(25)));
         assert_eq!(pairs(&epochs), [(2, 10), (4, 20), (7, 25)]);
+    }
+
+    #[test]
+    fn a_copy_of_any_compacted_log_has_the_epochs_of_the_original() {
+        let original = Epochs::parse(b"0\n4\n1 0\n2 2\n4 3\n5 6\n").unwrap();
+        for kept in 0..1 << 8 {
+            let mut copy = Epochs::default();
+            // The replica has led an epoch without writing.
+            copy.assign(LeaderEpoch(3), Offset::ZERO);
+            let mut end = Offset::ZERO;
+            for offset in (0..=8).filter(|offset| *offset == 8 || kept >> offset & 1 == 1).map(Offset) {
+                let epoch = original.epoch_of(offset).unwrap();
+                copy.fill_gap(&original, end..offset, epoch);
+                copy.observe(epoch, offset, offset);
+                end = offset.plus(1);
+            }
+            assert_eq!(copy, original, "kept offsets {kept:#b}");
+        }
+    }
+
+    #[test]
+    fn a_gap_takes_no_epoch_that_contradicts_its_neighbours() {
+        let leader = Epochs::parse(b"0\n4\n1 5\n3 30\n6 32\n9 34\n").unwrap();
+        let mut own = epochs();
+        assert!(own.fill_gap(&leader, Offset(30)..Offset(40), LeaderEpoch(7)));
+        assert_eq!(pairs(&own), [(2, 10), (4, 20), (5, 25), (6, 32)]);
     }
 
     #[test]

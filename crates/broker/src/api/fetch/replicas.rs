@@ -97,11 +97,17 @@ pub(super) fn report_purge(partition: &Partition, want: Want, data: &mut Partiti
 }
 
 /// Tells a follower that it copies compacted batches, so that its scrub does not take their gaps for damage. Call it after the read.
+///
+/// The follower also learns the leader epochs that begin in those gaps.
 pub(super) fn report_compaction(partition: &Partition, want: Want, data: &mut PartitionData) {
     let compacted_below = partition.compacted_below();
     if data.error_code == 0 && want.fetch_offset < compacted_below {
         let end = compacted_below.min(partition.log_end()).get().to_be_bytes();
         data.unknown_tagged_fields.push(extensions::COMPACTED_TO.with(end.to_vec()));
+        let epochs = partition.look(|log, _| log.epochs().beginning_in(want.fetch_offset..compacted_below)).unwrap_or_default();
+        if epochs.latest().is_some() {
+            data.unknown_tagged_fields.push(extensions::COMPACTED_EPOCHS.with(epochs.to_text()));
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 
-use milena_engine::log::{self, Log};
+use milena_engine::log::{self, Epochs, Log};
 use milena_engine::planted::Planted;
 use milena_engine::replica::follower::{self, Fetched, Truncation};
 use milena_engine::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
@@ -112,6 +112,7 @@ impl Partition {
         replicas: &Replicas,
         (now, by): (Now, Waiter),
         (sent, response): (Position, Response<'_>),
+        leader_epochs: &Epochs,
         turns: &mut Turns,
     ) -> bool {
         let Some(mut state) = self.lock_at(sent) else { return true };
@@ -123,7 +124,7 @@ impl Partition {
                 let truncation = follower::truncate_to(&state.log, records.first);
                 return self.queue_truncation(replicas, state, truncation, response.high_watermark);
             }
-            self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
+            self.stage_copies(&mut state, (now, by), (records, response.frame), leader_epochs, turns);
             state.awaits_flush = Some(by);
         }
         state.integrity.on_following();
@@ -140,6 +141,7 @@ impl Partition {
         state: &mut State,
         (now, by): (Now, Waiter),
         (records, frame): (Fetched<'_>, &[u8]),
+        leader_epochs: &Epochs,
         turns: &mut Turns,
     ) {
         let mut effects = log::Effects::default();
@@ -148,10 +150,12 @@ impl Partition {
             self.unjournaled_end.store(records.end.get(), Ordering::Release);
         }
         for batch in records.batches() {
+            let adopted_epochs = state.log.adopt_epochs_before(batch, leader_epochs);
             let appended = state.log.append_copy(now, batch, &mut effects).expect("verified batches continue the log, which is in service");
-            let sync = bypasses_journal || (state.log.flush_is_due() && !self.journaled);
+            let sync = bypasses_journal || adopted_epochs || (state.log.flush_is_due() && !self.journaled);
             let (segment, position, counts_at) = (appended.segment, appended.position, appended.last_offset.plus(1));
-            let place = Place { segment, position, roll: appended.rolled, epoch_began: appended.epoch_began, sync, counts_at };
+            let place =
+                Place { segment, position, roll: appended.rolled, epoch_began: appended.epoch_began || adopted_epochs, sync, counts_at };
             let bytes = batch.bytes();
             let start = bytes.as_ptr().addr() - frame.as_ptr().addr();
             match state.turn.take(by) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use milena_engine::log::Epochs;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::replica::follower::Truncation;
 use milena_engine::replica::link::{CopyError, CopyPosition, LinkMode};
@@ -65,7 +66,7 @@ impl Partition {
             return Ok(false);
         }
         if let Some(records) = response.records {
-            self.stage_copies(&mut state, (now, by), (records, response.frame), turns);
+            self.stage_copies(&mut state, (now, by), (records, response.frame), &Epochs::default(), turns);
         }
         Ok(true)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use milena_engine::log::retain::RetentionLimits;
-use milena_engine::log::{self, AbortedTransaction, Log};
+use milena_engine::log::{self, AbortedTransaction, Epochs, Log};
 use milena_engine::replica::follower::{Fetched, Truncation, truncate_to};
 use milena_engine::replica::view::View;
 use milena_engine::tier::{TierStart, plan};
@@ -212,7 +212,7 @@ impl Partition {
         let records = Fetched::verify(batches, state.replica.epoch()).ok().flatten();
         let Some(records) = records.filter(|records| records.first >= state.log.reserved_end()) else { return false };
         let mut turns = Turns::of(replicas);
-        self.stage_copies(&mut state, (replicas.node.now(), by), (records, batches), &mut turns);
+        self.stage_copies(&mut state, (replicas.node.now(), by), (records, batches), &Epochs::default(), &mut turns);
         drop(state);
         turns.perform(batches, replicas);
         true

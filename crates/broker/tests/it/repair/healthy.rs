@@ -77,6 +77,59 @@ fn gaps_that_were_copied_from_a_compacted_leader_are_no_damage() {
     }
 }
 
+/// Node 3 returns to the new replica 4 as its leader, after compaction has removed all records of its last epoch.
+async fn return_after_compaction(loses_epochs: bool) -> TestCluster {
+    let mut cluster = four_nodes(&[("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")]).await;
+    put(&cluster, "kept", Some("1")).await;
+    cluster.stop(1).await;
+    cluster.restart(1).await;
+    cluster.wait_for_isr(TOPIC, 0, &ALL).await;
+    put(&cluster, "replaced", Some("1")).await;
+    sleep(&cluster, 1).await;
+    let_first_lead(&cluster).await;
+    cluster.stop(3).await;
+    for _ in 0..40 {
+        put(&cluster, "replaced", Some("2")).await;
+    }
+    cluster.wait_for("the compaction", async || (!stored_offsets(&cluster, 1).contains(&1)).then_some(())).await;
+    reassign(&cluster, &[4, 1, 2, 3]).await;
+    cluster.wait_for_isr(TOPIC, 0, &[1, 2, 4]).await;
+    cluster.power_off(&[4]).await;
+    if loses_epochs {
+        cluster.remove(4, &folder("t-0/leader-epoch-checkpoint"));
+    }
+    cluster.restart(4).await;
+    let electing = async || {
+        elect(&cluster, 4, false).await;
+        (cluster.wait_for_leader(TOPIC, 0).await == 4).then_some(())
+    };
+    cluster.wait_for("the new replica to lead", electing).await;
+    cluster.restart(3).await;
+    cluster
+}
+
+#[test]
+fn a_new_replica_learns_the_epochs_that_compaction_has_emptied() {
+    simulate(6, async {
+        let cluster = return_after_compaction(false).await;
+        cluster.wait_for_isr(TOPIC, 0, &NODES).await;
+        assert_scrub_finds_nothing(&cluster, &[]).await;
+    });
+}
+
+#[test]
+fn accept_loss_ends_the_refusal_of_a_leader_that_lacks_an_emptied_epoch() {
+    simulate(6, async {
+        let cluster = return_after_compaction(true).await;
+        sleep(&cluster, 5).await;
+        cluster.wait_for_isr(TOPIC, 0, &[1, 2, 4]).await;
+        accept_loss(&cluster, 3).await;
+        cluster.wait_for_isr(TOPIC, 0, &NODES).await;
+        let offsets = stored_offsets(&cluster, 3);
+        assert_eq!((offsets.first(), offsets.last()), (Some(&0), Some(&41)));
+    });
+}
+
 #[test]
 fn a_replica_that_returns_after_a_kill_has_lost_nothing() {
     simulate(3, async {

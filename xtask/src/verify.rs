@@ -3,6 +3,7 @@
 //! Tests that drive the binary with third-party clients are in `outside`; `.ci/run` adds a sample of them.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
@@ -98,12 +99,18 @@ pub fn test_programs(root: &Path) -> Result<()> {
     cargo_test(root, &[&["--quiet", "--package", ANCHOR], &programs[..]].concat())
 }
 
-/// Runs some entries of [`SWEEPS`].
+/// Runs some entries of [`SWEEPS`], two at a time, because most entries are a single test that uses one core.
 pub fn named_sweeps(root: &Path, names: &[&str]) -> Result<()> {
     if let Some(unknown) = names.iter().find(|name| !SWEEPS.contains(name)) {
         bail!("no sweep is called {unknown}; the sweeps are {}", SWEEPS.join(", "));
     }
-    let failed: Vec<&str> = names.iter().copied().filter(|sweep| run_sweep(root, sweep).is_err()).collect();
+    let next = AtomicUsize::new(0);
+    let take_next = || names.get(next.fetch_add(1, Ordering::Relaxed)).copied();
+    let run_remaining = || -> Vec<&str> { std::iter::from_fn(take_next).filter(|sweep| run_sweep(root, sweep).is_err()).collect() };
+    let failed = std::thread::scope(|scope| {
+        let second = scope.spawn(run_remaining);
+        [run_remaining(), second.join().expect("running a sweep does not panic")].concat()
+    });
     ensure!(failed.is_empty(), "these sweeps failed: {}", failed.join(", "));
     Ok(())
 }

@@ -248,6 +248,7 @@ public class Everyday {
             while (text.length() < 1024) text.append("{\"order\":" + random.nextInt() + ",\"status\":\"shipped\",\"cents\":" + random.nextInt(9999) + "},");
             return text.substring(0, 1024).getBytes();
         });
+        System.out.println("ready");
         for (var lines = new Scanner(System.in); lines.hasNextLine(); ) {
             String[] field = lines.nextLine().split(" ");
             seconds = Integer.parseInt(field[1]);

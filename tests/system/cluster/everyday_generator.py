@@ -81,6 +81,8 @@ def run(generator: Path, clients: Clients, workload: str, seconds: int, topic_op
     if problem := cluster.problem():
         print(f"After a run of `{workload}` on {cluster.program.name}, {problem}.", file=sys.stderr)
     clients.admin.delete_topics([topic])[topic].result()
-    rate, p50, p99, p999, longest, *_ = map(float, line.split())
+    rate, p50, p99, p999, longest, *by_second = map(float, line.split())
+    if shape.rate:
+        print(f"Each second's p99 in `{workload}` on {cluster.program.name}, ms:", *(f"{ms:.0f}" for ms in by_second), file=sys.stderr)
     each = 1e6 / (rate * took)
     return Run(rate, p50, p99, cpu * each, writes / took, megabytes / took, client_cpu * each, p999, longest)

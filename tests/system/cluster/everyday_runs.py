@@ -22,6 +22,8 @@ from workload import Clients
 # The workloads whose producers run at full speed.
 FULL_SPEED = ("many-small", "many-busy", "many-tiny", "many-wide", "fleet", "full", "tls", "batch", "lz4", "zstd")
 WARM_UP_RUN_SECONDS = 8
+# A virtual disk can stall for some seconds after it has confirmed a discard.
+DISCARD_SECONDS = 5
 VOLUMES = ("xfs", "ext4")
 
 
@@ -118,6 +120,7 @@ def measure_workload(
     is_long = is_compared and disk in VOLUMES
     for contender in (shipped if is_long else shipped * arguments.rounds) + others:
         seconds = arguments.volume_seconds if is_long and contender.row.broker != WITH_FSYNC else arguments.seconds
+        time.sleep(DISCARD_SECONDS if disk == "local" else 0)
         contender.row.runs.append(contender.site.run(java, workload, seconds, contender.topic_options))
     return [contender.row for contender in shipped + others]
 
@@ -145,4 +148,6 @@ def measure_on(disk: str, java: subprocess.Popen[str], programs: dict[str, Progr
 def measure(programs: dict[str, Program], arguments: argparse.Namespace) -> list[Row]:
     command = [*perf_tools.JAVA, "-cp", launch.java_class_path("kafka-clients"), Path(__file__).with_name("Everyday.java")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as java:
+        # Java compiles the program first, which would take both cores from the first run.
+        check(java.stdout.readline(), "Java's clients did not start; their error is above")
         return [row for disk in arguments.disk or ["local", "xfs"] for row in measure_on(disk, java, programs, arguments)]

@@ -15,8 +15,9 @@ from proxies import Http, Instance, Node, Site, standalone, until
 HEARTBEAT = ("-X", "heartbeat.interval.ms=200")
 
 
-def wait_for_shares(members: list[Instance], partitions: int) -> None:
+def wait_for_shares(members: list[Instance], partitions: int, pause: float = 0) -> None:
     def is_shared() -> bool:
+        time.sleep(pause)
         shares = [[it["partition"] for it in member.call("GET", "/assignments").expect()["partitions"]] for member in members]
         return all(shares) and sorted(index for share in shares for index in share) == list(range(partitions))
 
@@ -46,10 +47,12 @@ def rebalances(site: Site) -> None:
 
 def old_members(site: Site) -> None:
     node = Node(site, {"http.proxy.client.heartbeat.interval.ms": 200})
-    share_a_group(node, standalone(replace(site, milena=Path(os.environ["RELEASE_BINARY"])), node.bootstrap, *HEARTBEAT)[1])
+    old = standalone(replace(site, milena=Path(os.environ["RELEASE_BINARY"])), node.bootstrap, *HEARTBEAT)[1]
+    # An instance of 0.7.0 takes part in a rebalance only during a fetch, or after a second without any request.
+    share_a_group(node, old, pause=2)
 
 
-def share_a_group(node: Node, eager: Http) -> None:
+def share_a_group(node: Node, eager: Http, pause: float = 0) -> None:
     """The group changes to an eager assignor and back, and each record reaches one member."""
     node.tool("topics create shared -p 3")
     members: list[Instance] = []
@@ -58,7 +61,7 @@ def share_a_group(node: Node, eager: Http) -> None:
             members.append(proxy.instance("mixed", str(step), "shared"))
         else:
             members.pop().call("DELETE").expect(204)
-        wait_for_shares(members, 3)
+        wait_for_shares(members, 3, pause)
         for partition in range(3):
             node.http.produce("shared", [step, partition], partition=partition).expect()
         seen: list[list[int]] = []

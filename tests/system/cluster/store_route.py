@@ -1,11 +1,12 @@
 """Topics that replicate through SeaweedFS, with real processes. tests/zones counts their traffic."""
 import itertools
+import queue
 import re
 import threading
 import time
 from collections.abc import Callable
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from network import Loopback
 from nodes import Cluster, Node
 from support import TIMEOUT_SECONDS, Context, check, wait_for
@@ -17,6 +18,7 @@ ROUTE = "milena.replication.route"
 # A round of records is large enough for the store.
 VALUE_BYTES = 20_000
 ROUND_RECORDS = 25
+HANG_SECONDS = 15
 LARGE_BATCHES = {"enable.idempotence": True, "linger.ms": 50}
 
 
@@ -37,6 +39,27 @@ def reads_of(*nodes: Node) -> int:
     return sum(int(count) if kind == "requests" else -int(count) for kind, count in counts)
 
 
+def send_offsets(producer: Producer, consumer: Consumer, offsets: list[TopicPartition]) -> None:
+    """Enforces the timeout that librdkafka ignores after the group's coordinator has died; see docs/manual/transactions.md."""
+    outcomes: queue.Queue[KafkaException | None] = queue.Queue()
+    group = consumer.consumer_group_metadata()
+
+    def send() -> None:
+        try:
+            producer.send_offsets_to_transaction(offsets, group, HANG_SECONDS)
+            outcomes.put(None)
+        except KafkaException as error:
+            outcomes.put(error)
+
+    threading.Thread(target=send, daemon=True).start()
+    try:
+        failure = outcomes.get(timeout=HANG_SECONDS + 1)
+    except queue.Empty:
+        failure = KafkaException(KafkaError(KafkaError._TIMED_OUT, "send_offsets_to_transaction hangs"))
+    if failure:
+        raise failure
+
+
 def copy_until_failure(run: Run) -> None:
     """Continues at the committed offsets. Before every third transaction, it aborts one with the same records."""
     producer = Producer(run.clients.options | LARGE_BATCHES | {"transactional.id": "copier"})
@@ -52,7 +75,7 @@ def copy_until_failure(run: Run) -> None:
                 producer.begin_transaction()
                 for message in messages:
                     producer.produce(run.sink, message.value(), message.key(), message.partition())
-                producer.send_offsets_to_transaction(list(ends.values()), consumer.consumer_group_metadata(), TIMEOUT_SECONDS)
+                send_offsets(producer, consumer, list(ends.values()))
                 producer.flush(TIMEOUT_SECONDS)
                 (producer.commit_transaction if commits else producer.abort_transaction)(TIMEOUT_SECONDS)
     finally:

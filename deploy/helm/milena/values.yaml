@@ -86,6 +86,8 @@ rollingRestart:
   timeoutSeconds: 600
   # Needed with fewer than three nodes, or if a partition has one replica.
   allowDowntime: false
+  # Needed once if a certificate is meant to change its subject or to lose a name.
+  allowSecurityChange: false
   # A Secret whose key client.properties holds the Job's login. Required unless protocols.client is PLAINTEXT. Its other keys,
   # such as a trust store, are files in /etc/milena-client too.
   clientSecret: ""

@@ -1,15 +1,19 @@
-"""Replaces the CA of a cluster with mutual TLS on every listener, while a producer writes with acks=all."""
+"""Replaces the CA of a cluster with mutual TLS while a producer writes, and gives a node certificates that it refuses."""
+import json
 import re
 import socket
 import ssl
 import struct
+import subprocess
 from pathlib import Path
 
 from diagnosis import fetch
 from fixture import OPTIONS
 from nodes import Node
+from operations import command
+from restarts import REQUEST_RESTART, roll
 from secured import NEW_CERTIFICATE, SecuredCluster
-from support import TIMEOUT_SECONDS, Context, check, wait_for
+from support import TIMEOUT_SECONDS, Context, check, rig, wait_for
 from workload import PARTITIONS, SHORT_TIMEOUTS, TOPIC, Clients, NumberProducer, check_record, read_all
 
 LISTENERS = ("CLIENT", "BROKER", "CONTROLLER")
@@ -161,3 +165,50 @@ def ca_change(context: Context) -> None:
     check(len(stored) == producer.sent * PARTITIONS, f"{len(stored)} of {producer.sent * PARTITIONS} acknowledged records are stored")
     print(f"  verified {len(stored)} records; no write failed")
     check_revoked(cluster, third, cluster.nodes[3])
+
+
+def refused_certificate(context: Context) -> None:
+    """No command advises or performs a restart with a certificate that has other names, unless the operator accepts the change."""
+    cluster = context.enter_context(SecuredCluster(context.program, context.directory, OPTIONS, []))
+    cluster.create_voters()
+    cluster.format_and_start()
+    node, login = cluster.broker_other_than_controller(), cluster.directory / "admin.properties"
+    rig.write_properties(login, dict(line.split("=", 1) for line in cluster.java_properties("admin")))
+    store, restarted = Path(node.options["ssl.keystore.location"]), []
+
+    def line(*arguments: str) -> list[str]:
+        return command(cluster, *arguments, "--command-config", str(login))
+
+    def tool(*arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(line(*arguments), capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
+
+    def refusals() -> list[str]:
+        findings = json.loads(tool("status", "--output", "json").stdout)["findings"]
+        return [f"{it['message']} {it['remedy']}" for it in findings if it["code"] == "security_reload_refused"]
+
+    def renew(name: str, host: str, reason: str) -> None:
+        replace(store, cluster.issue(name, host))
+        wait_for(lambda: f"the refusal, but there is {refusals()}", lambda: any(reason in it for it in refusals()))
+        check(not any("or restart" in it for it in refusals()), f"the status advises a restart: {refusals()}")
+        result = tool("can-stop", str(node.id))
+        check(result.returncode == 1 and "--allow-security-change" in result.stdout, f"can-stop printed {result.stdout}")
+
+    def rolling_restart(*flags: str) -> tuple[int, str]:
+        arguments = ("--nodes", str(node.id), "--state", str(cluster.directory / "state.json"), *flags)
+        restart = ["--", "sh", "-c", REQUEST_RESTART, str(cluster.directory / "restart-{id}")]
+        return roll(cluster, [*line("rolling-restart", *arguments), *restart], restarted)
+
+    renew("node-renewed", "IP:127.0.0.1", "the subject would change")
+    code, output = rolling_restart("--timeout", "3")
+    check(code == 1 and not restarted and "--allow-security-change" in output, f"the rolling restart was not refused:\n{output}")
+    code, output = rolling_restart("--allow-security-change")
+    check(code == 0 and restarted == [node.id] and not refusals(), f"the intended change failed:\n{output}")
+
+    original = cluster.directory / "original.pem"
+    replace(original, store)
+    renew("node-renewed", "DNS:elsewhere.invalid", "the new certificate lacks")
+    check(tool("can-stop", str(cluster.others(node)[0].id)).returncode == 0, "another node cannot stop")
+    result = tool("can-stop", str(node.id), "--allow-security-change")
+    check(result.returncode == 0 and "outage" not in result.stdout, f"can-stop printed {result.stdout}")
+    replace(store, original)
+    wait_for("the corrected files to be accepted", lambda: not refusals() and tool("can-stop", str(node.id)).returncode == 0)

@@ -219,6 +219,7 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "older_disk": older_disk,
     "lost_voters": lost_voters,
     "ca_change": rotation.ca_change,
+    "refused_certificate": rotation.refused_certificate,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
     **access.SCENARIOS,
     **alerts.SCENARIOS,

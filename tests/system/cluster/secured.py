@@ -34,12 +34,12 @@ class SecuredCluster(Cluster):
         result = subprocess.run(command, capture_output=True, text=True, cwd=self.directory, timeout=2 * TIMEOUT_SECONDS)
         check(result.returncode == 0, f"`{' '.join(map(str, command))}` failed: {result.stdout}{result.stderr}")
 
-    def issue(self, name: str) -> Path:
+    def issue(self, name: str, host: str = "IP:127.0.0.1") -> Path:
         """Returns a PEM file with a new key and its certificate."""
         key, certificate, store = (self.directory / f"{name}.{suffix}" for suffix in ("key", "crt", "pem"))
         self.execute(
             *(*NEW_CERTIFICATE, "-subj", f"/CN={name}", "-CA", self.authority, "-CAkey", "ca.key", "-keyout", key, "-out", certificate),
-            *("-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"),
+            *("-addext", f"subjectAltName={host}", "-addext", "basicConstraints=CA:FALSE"),
         )
         store.write_text(key.read_text() + certificate.read_text())
         return store

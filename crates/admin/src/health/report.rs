@@ -131,8 +131,16 @@ pub struct CommitDelay {
 pub struct RefusedReload {
     pub listener: String,
     pub reason: String,
-    /// After a restart with these files, the node would not start, or the other nodes would refuse it.
+    /// After a restart with these files, the node would not start, or other nodes or clients may refuse it.
     pub prevents_rejoining: bool,
+    /// That verdict covers the names in the certificate and the node's own login. Releases before 0.10.0 ignore them.
+    pub has_checked_identity: bool,
+}
+
+impl RefusedReload {
+    pub(super) fn endangers_restart(&self) -> bool {
+        self.prevents_rejoining || !self.has_checked_identity
+    }
 }
 
 /// Partitions whose retention waits for the same reason.

@@ -57,10 +57,14 @@ fn missing(unknowns: Vec<Finding>, id: i32) -> Vec<Finding> {
 }
 
 fn security_obstacle(node: &NodeView) -> Option<Finding> {
-    let refused = node.report.as_ref()?.refused_reloads.iter().find(|reload| reload.prevents_rejoining)?;
-    let message =
-        format!("node {} could not rejoin with the new security files of listener {}: {}", node.id, refused.listener, refused.reason);
-    Some(Finding::problem("cannot_rejoin", message, "Correct the files. The node reloads them within seconds.").about(node.id))
+    let refused = node.report.as_ref()?.refused_reloads.iter().find(|reload| reload.endangers_restart())?;
+    let message = format!(
+        "with the new security files of listener {}, node {} may not start, or other nodes and clients may refuse it: {}",
+        refused.listener, node.id, refused.reason
+    );
+    let remedy = "Correct the files. The node reloads them within seconds. If the change is intended, and the other nodes, the clients \
+                  and the ACLs are ready for it, add --allow-security-change.";
+    Some(Finding::problem("cannot_rejoin", message, remedy).about(node.id))
 }
 
 fn quorum_obstacle(view: &ClusterView, node: &NodeView, allow_downtime: bool) -> Option<Finding> {

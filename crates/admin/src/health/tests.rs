@@ -439,12 +439,14 @@ fn a_broker_that_alone_ignores_groups_is_named() {
 
 #[test]
 fn only_a_refused_reload_that_prevents_rejoining_is_an_obstacle() {
-    for prevents_rejoining in [false, true] {
+    // A node of 0.9.0 has not checked its identity.
+    for (prevents_rejoining, has_checked_identity, is_obstacle) in [(false, true, false), (true, true, true), (false, false, true)] {
         let mut view = cluster(3);
-        report(&mut view, 3).refused_reloads = vec![RefusedReload { prevents_rejoining, ..RefusedReload::default() }];
+        report(&mut view, 3).refused_reloads = vec![RefusedReload { prevents_rejoining, has_checked_identity, ..RefusedReload::default() }];
         let health = assess(&view);
         assert_eq!((health.status, health.findings[0].code), (Status::Healthy, "security_reload_refused"));
-        assert_eq!([2, 3].map(|id| can_stop(&view, id, false).len()), [0, usize::from(prevents_rejoining)]);
+        assert_eq!([2, 3].map(|id| can_stop(&view, id, false).len()), [0, usize::from(is_obstacle)]);
+        assert_eq!(health.findings[0].remedy.contains("or restart"), !is_obstacle);
     }
 }
 

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::Connection;
 use super::findings::{self, Format, TIMEOUT};
+use super::obstacles::Accepted;
 
 /// Check whether a node can be stopped without an outage.
 ///
@@ -15,9 +16,8 @@ pub(super) struct Arguments {
     /// The node.id of a broker or controller.
     #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
     id: i32,
-    /// Accept the outage of a quorum or of partitions that cannot tolerate the loss of any node, such as those with one replica.
-    #[arg(long)]
-    allow_downtime: bool,
+    #[command(flatten)]
+    accepted: Accepted,
     /// The format of the result.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     output: Format,
@@ -27,7 +27,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let (view, id) = (health::collect(&arguments.connection.admin(TIMEOUT)?).await, arguments.id);
-    let obstacles = health::can_stop(&view, id, arguments.allow_downtime);
+    let obstacles = arguments.accepted.obstacles(&view, id);
     if arguments.output == Format::Json {
         println!("{:#}", json!({"node": id, "can_stop": obstacles.is_empty(), "obstacles": obstacles}));
     } else if !obstacles.is_empty() {
@@ -35,7 +35,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         findings::print(&obstacles);
     } else if view.nodes.get(&id).is_some_and(|node| node.state() != NodeState::Up) {
         println!("Node {id} can be stopped. It is already fenced or unreachable.");
-    } else if health::can_stop(&view, id, false).is_empty() {
+    } else if arguments.accepted.without_downtime().obstacles(&view, id).is_empty() {
         println!("Node {id} can be stopped.");
     } else {
         println!("Node {id} can be stopped, with an outage until it is back.");

@@ -15,6 +15,7 @@ mod leadership;
 pub(crate) mod local;
 mod maintenance;
 mod moves;
+mod obstacles;
 mod permissions;
 mod rebalance;
 mod registries;

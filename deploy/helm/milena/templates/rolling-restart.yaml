@@ -86,6 +86,7 @@ data:
     exec milena cluster rolling-restart --bootstrap-server {{ include "milena.bootstrapServers" . }} --nodes "${outdated#,}" \
         --timeout {{ int $restart.timeoutSeconds }} --state /dev/shm/restart.json
         {{- if $restart.allowDowntime }} --allow-downtime{{ end }}
+        {{- if $restart.allowSecurityChange }} --allow-security-change{{ end }}
         {{- if $restart.clientSecret }} --command-config /etc/milena-client/client.properties{{ end }} -- /bin/sh -eu /etc/milena/delete-pod '{id}'
 ---
 apiVersion: batch/v1

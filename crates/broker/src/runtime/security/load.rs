@@ -107,6 +107,8 @@ pub(crate) struct Loaded {
     files: BTreeMap<PathBuf, u64>,
     /// The section of the JAAS file that applies to the listener, if it has entries.
     jaas_section: Option<String>,
+    /// A fingerprint of the JAAS credentials with which this node logs in to other nodes.
+    login: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -148,10 +150,18 @@ impl Loaded {
         })
     }
 
-    /// Whether a node that restarts with the current files would start, and be accepted by nodes with its trust store. Blocks.
+    /// Whether a node that restarts with the current files would start, and keep the trust of its peers and clients. Blocks.
+    ///
+    /// The node does not know which host names its peers and clients check, or which principals their ACLs name, so it must keep all
+    /// names in its certificate, and its login.
     pub(super) fn survives_restart(&self, os: &Os, usage: &Use, levels: &Levels) -> bool {
         let restarted = with_resolved(os, &usage.name, levels, |levels| Self::load_resolved(os, usage, levels, Some(self), None));
-        restarted.is_ok_and(|new| !self.reaches(self) || new.reaches(&new))
+        restarted.is_ok_and(|new| {
+            let keeps_names =
+                new.tls.as_ref().zip(self.tls.as_ref()).is_none_or(|(tls, old)| tls.check_replaces(old, &new.options).is_ok());
+            let is_trusted = (!self.reaches(self) || new.reaches(&new)) && new.check_interoperates(self).is_ok();
+            keeps_names && is_trusted && new.login == self.login
+        })
     }
 
     /// Why two nodes with this configuration could not connect to each other. `None` also if nodes do not use the listener.
@@ -188,7 +198,8 @@ impl Loaded {
         let is_peer = usage.mechanism_option.is_some() && !usage.is_standalone;
         let probe = tls.as_ref().filter(|_| is_peer).map(|tls| loader.probe(options.clone(), tls)).transpose()?;
         let jaas_section = if usage.protocol.has_sasl() { loader.section_in_use(&options)? } else { None };
-        let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take(), jaas_section };
+        let login = if is_peer && usage.protocol.has_sasl() { loader.login(&options) } else { None };
+        let loaded = Self { tls, mechanisms, max_login_bytes, client, probe, options, files: files.take(), jaas_section, login };
         // An old certificate that fails by itself, for example because it has expired, proves nothing.
         let refusal = replaced.filter(|old| old.reaches(old)).and_then(|_| loaded.peer_refusal());
         refusal.map_or(Ok(loaded), Err)
@@ -364,6 +375,15 @@ impl Loader<'_> {
         })
     }
 
+    /// See [`Loaded::login`]. `None` for GSSAPI. [`Loader::client`] has reported any error.
+    fn login(&self, options: &Options) -> Option<u64> {
+        let mechanism: Mechanism = options.get(self.usage.mechanism_option?)?.parse().ok()?;
+        let options = self.options(Some(mechanism.name())).ok()?;
+        let entry = jaas::find(&options, mechanism, &[&self.jaas_section(), "KafkaServer"], self.read).ok()??;
+        let credentials = ["username", "password", "clientId", "clientSecret"].map(|name| entry.options.get(name).unwrap_or_default());
+        Some(fingerprint(credentials.join("\0").as_bytes()))
+    }
+
     fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<&'static str, ConfigError> {
         let mechanism = name_of(parse_mechanism(option, options.get(option).unwrap_or(kerberos::MECHANISM))?);
         if self.usage.accepts && !accepted.iter().any(|accepted| accepted.mechanism == mechanism) {
@@ -377,7 +397,7 @@ impl Loader<'_> {
         // A file that cannot be read is reported where an entry of it is needed.
         let has = |name: &String| jaas::file_has_section(options, &[name.as_str()], self.read).unwrap_or(false);
         if let Some(old) = self.replaced.and_then(|replaced| replaced.jaas_section.as_ref()).filter(|old| !has(old)) {
-            let reason = format!("the JAAS file no longer has entries in {old}; restore them, or restart the node to use other entries");
+            let reason = format!("the JAAS file no longer has entries in {old}, and a running node does not switch to other entries");
             return Err(ConfigError::new(JAAS, reason));
         }
         Ok([self.jaas_section(), "KafkaServer".to_owned()].into_iter().find(has))

@@ -189,7 +189,8 @@ fn a_refused_renewal_is_reported_and_blocks_a_stop_only_if_the_node_could_not_re
         assert!(matches!(&warnings[..], [only] if only.contains("/node.pem") && only.contains("is not for a TLS client")), "{warnings:?}");
         let renewals = [
             (server_only, Some("is not for a TLS client"), true),
-            (authority.issue("renamed"), Some("the subject would change"), false),
+            (authority.issue("renamed"), Some("the subject would change"), true),
+            (authority.issue_with("node", |params| params.subject_alt_names.truncate(1)), Some("the new certificate lacks"), true),
             ("no key".to_owned(), Some("ssl.keystore"), true),
             (authority.issue("node"), None, false),
         ];
@@ -200,7 +201,43 @@ fn a_refused_renewal_is_reported_and_blocks_a_stop_only_if_the_node_could_not_re
             let findings: Vec<_> = assess(&view).findings.into_iter().filter(|it| it.code == "security_reload_refused").collect();
             assert_eq!(findings.len(), usize::from(reason.is_some()), "{reason:?}");
             assert!(findings.iter().zip(reason).all(|(it, reason)| it.node == Some(3) && it.message.contains(reason)), "{findings:?}");
+            assert!(findings.iter().all(|it| !it.remedy.contains("or restart")), "{findings:?}");
             assert_eq!([2, 3].map(|id| can_stop(&view, id, false).len()), [0, usize::from(is_obstacle)], "{reason:?}");
         }
+    });
+}
+
+#[test]
+fn a_changed_jaas_section_allows_a_restart_unless_it_changes_the_login_of_the_node() {
+    use milena_admin::health::{assess, can_stop};
+    simulate(1, async {
+        let file = |section: &str, password: &str| {
+            let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+            format!("{section} {{ {module} required username=node password={password} user_node={password}; }};")
+        };
+        let options = [
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("sasl.mechanism.controller.protocol", "PLAIN"),
+            ("java.security.auth.login.config", "/jaas.conf"),
+        ];
+        let mut cluster = TestCluster::builder().combined(3).options(&options).format();
+        let os_of = |cluster: &TestCluster, id| Os { disk: Disk::Sim(cluster.disk(id).clone()), ..cluster.os().clone() };
+        cluster.ids().into_iter().for_each(|id| write(&os_of(&cluster, id), "/jaas.conf", &file("controller.KafkaServer", "secret")));
+        cluster.restart_all(&cluster.ids()).await;
+        for (password, is_obstacle) in [("other", true), ("secret", false)] {
+            write(&os_of(&cluster, 3), "/jaas.conf", &file("KafkaServer", password));
+            cluster.os().clock.sleep(Duration::from_secs(7)).await;
+            let view = crate::on_call::view(&cluster).await;
+            let finding = assess(&view).findings.into_iter().find(|it| it.code == "security_reload_refused").unwrap();
+            assert_eq!(finding.remedy.contains("or restart"), !is_obstacle, "{finding:?}");
+            assert!(!finding.message.contains("restart"), "{finding:?}");
+            assert_eq!(can_stop(&view, 3, false).len(), usize::from(is_obstacle));
+        }
+        cluster.kill(3).await;
+        cluster.restart(3).await;
+        cluster.os().clock.sleep(Duration::from_secs(15)).await;
+        let view = crate::on_call::view(&cluster).await;
+        assert!(view.has_rejoined(3) && assess(&view).findings.iter().all(|it| it.code != "security_reload_refused"));
     });
 }

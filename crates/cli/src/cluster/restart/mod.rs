@@ -12,13 +12,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use milena_admin::health::{ClusterView, NodeView, can_stop, rejoin_obstacles};
+use milena_admin::health::{ClusterView, NodeView, rejoin_obstacles};
 use milena_client::admin::Admin;
 use milena_os::clock::Clock;
 use milena_tools::StopSignals;
 
 use self::progress::{has_restarted, is_down};
 use self::state::{Pending, State};
+use super::obstacles::Accepted;
 use super::{Connection, count, leadership, waiting};
 
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,9 +39,8 @@ pub(super) struct Arguments {
     /// The limit for each wait, and for the command.
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
-    /// Accept the outage of a quorum or partition that cannot tolerate the loss of any node.
-    #[arg(long)]
-    allow_downtime: bool,
+    #[command(flatten)]
+    accepted: Accepted,
     /// Where progress is recorded.
     #[arg(long, value_name = "FILE", default_value = "milena-rolling-restart.json")]
     state: PathBuf,
@@ -123,7 +123,7 @@ impl Restart<'_> {
                 continue;
             }
             println!("Node {}: {}", node.id, self.command_for(node)?.join(" "));
-            let obstacles = waiting::none_of(&can_stop(view, node.id, self.arguments.allow_downtime)).err().unwrap_or_default();
+            let obstacles = waiting::none_of(&self.arguments.accepted.obstacles(view, node.id)).err().unwrap_or_default();
             obstacles.iter().for_each(|obstacle| println!("  It cannot stop now: {obstacle}"));
         }
         println!("Nothing was changed.");
@@ -153,7 +153,7 @@ impl Restart<'_> {
         waiting::until(&self.admin, self.timeout, "the next node to be safe to stop", waiting::Links::Tested, |view| {
             waiting::complete(view)?;
             let Some(&node) = self.remaining(view).first() else { return Ok(None) };
-            waiting::none_of(&can_stop(view, node.id, self.arguments.allow_downtime))?;
+            waiting::none_of(&self.arguments.accepted.obstacles(view, node.id))?;
             Ok(Some((node.clone(), view.is_down(node.id))))
         })
         .await

@@ -14,6 +14,7 @@ use super::delivery::{Delivery, Outcome};
 use super::queue::{Attempt, Queue, bump_epoch};
 use super::topic::Topic;
 use super::transaction::{Reply, Step, Transaction};
+use super::turnstile::Turnstile;
 use super::{ProducerConfig, ProducerMetrics, ProducerRecord};
 use crate::backoff::later;
 use crate::cluster::{Demand, Metadata, Node, Topics, WakeAt};
@@ -33,6 +34,7 @@ pub(super) struct Accumulator {
     pub(super) demand: Demand,
     /// The number of `send` calls waiting for memory. While there are any, batches do not linger.
     pub(super) starved: usize,
+    pub(super) turnstile: Turnstile,
     /// The first delivery failure since the last flush.
     pub(super) failure: Option<Error>,
     /// The last failure that concerned no single partition, to explain a timeout.
@@ -49,6 +51,8 @@ pub(super) enum Appended {
         wake: bool,
     },
     NeedsMetadata,
+    /// The topic is known, but lacks the record's partition.
+    NeedsPartition(i32),
     /// A new batch needs this many bytes of `buffer.memory`.
     NeedsMemory(u32),
 }
@@ -73,6 +77,7 @@ impl Accumulator {
             identity: None,
             demand: Demand::Periodic,
             starved: 0,
+            turnstile: Turnstile::default(),
             failure: None,
             last_error: None,
             closed: false,
@@ -95,7 +100,7 @@ impl Accumulator {
         let sticky = topic.sticky_partition();
         let index = record.partition.map_or_else(|| topic.choose(record.key, size, config), |partition| partition as usize);
         if index >= topic.partition_count {
-            return Appended::NeedsMetadata;
+            return record.partition.map_or(Appended::NeedsMetadata, Appended::NeedsPartition);
         }
         let mut wake = false;
         if let Some(left) = sticky.filter(|_| topic.sticky_partition().is_none()) {
@@ -125,6 +130,11 @@ impl Accumulator {
         topic.on_append(index, after - before);
         self.counters.records_accepted += 1;
         Appended::Done { delivery, wake }
+    }
+
+    /// Whether records for `name` need not wait for its metadata.
+    pub(super) fn knows(&self, name: &str) -> bool {
+        self.topics.get(name).is_some_and(|topic| topic.partition_count > 0)
     }
 
     /// The partition count of `name` if it exceeds `partition`. Otherwise requests metadata and returns the reason, if one is known.

@@ -7,7 +7,7 @@
 //! - P4: a failed record is returned to a caller, fails its transaction, or is logged (`delivery`).
 //!
 //! Reading order: this file, `accumulator`, `topic` (partitioning), `queue` (ordering and retries), `sender`, `request`,
-//! `transaction`.
+//! `transaction`, `turnstile` (the order of calls that wait).
 
 mod accumulator;
 mod batch;
@@ -23,6 +23,7 @@ mod returned;
 mod sender;
 mod topic;
 mod transaction;
+mod turnstile;
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -42,7 +43,8 @@ pub use self::partitioner::{PartitionRequest, Partitioner};
 pub use self::record::ProducerRecord;
 pub use self::returned::Undelivered;
 use self::sender::Sender;
-use crate::backoff::deadline_after;
+use self::turnstile::{Line, Turn};
+use crate::backoff::{deadline_after, later};
 use crate::cluster::Cluster;
 use crate::topic_partition::check_topic_name;
 use crate::{Error, ErrorKind, Result, lock, runtime, wall_clock_ms};
@@ -87,6 +89,14 @@ struct Shared {
     transaction_changed: Notify,
 }
 
+/// What one attempt to queue a record has done, or has to do first.
+enum Step {
+    Appended(Appended),
+    /// The custom partitioner runs without the lock.
+    ChoosePartition,
+    AwaitTurn,
+}
+
 impl Producer {
     /// Validates `config` and starts the producer's task on the current tokio runtime. It connects on first use.
     pub fn new(config: ProducerConfig) -> Result<Self> {
@@ -111,10 +121,12 @@ impl Producer {
     /// Each call takes `linger.ms` and a round trip, and concurrent calls share batches. To send many records from one task, queue them
     /// with [`send`](Self::send). After a timeout or a cancellation, the record may be stored nevertheless.
     ///
-    /// Concurrent calls queue their records in the order of their first polls, unless they wait for the topic's metadata or for memory.
+    /// Concurrent calls for one topic queue their records in the order of their first polls, also while they wait for its metadata or
+    /// for memory. A call that is waiting therefore delays the later ones until it is polled again or dropped.
     pub async fn send_and_wait(&self, record: ProducerRecord<'_>) -> Result<RecordMetadata> {
+        let topic = record.topic;
         // Without yielding first, because tokio wakes the calls that have yielded in reverse order.
-        self.queue(record).await?.await
+        self.queue(record, Some(Turn::new(self.shared(), topic))).await?.await
     }
 
     /// Queues `record` in a batch, and returns a future for its acknowledgement. **The record is not stored yet:** await that future or
@@ -122,25 +134,25 @@ impl Producer {
     ///
     /// Waits up to `max.block.ms` for the topic's metadata and for buffer memory. If the call fails or is cancelled, the record is not
     /// sent. A transactional producer accepts records only while a transaction is open.
+    ///
+    /// Concurrent calls may queue their records in any order. Await each call before the next if the order matters.
     pub async fn send(&self, record: ProducerRecord<'_>) -> Result<Delivery> {
         // Lets the sender task run when a caller on the same thread sends in a loop that never has to wait.
         tokio::task::coop::consume_budget().await;
-        self.queue(record).await
+        self.queue(record, None).await
     }
 
-    async fn queue(&self, mut record: ProducerRecord<'_>) -> Result<Delivery> {
+    /// With a `turn`, it overtakes no earlier call that has one. `send` has none: tasks that call it in a loop would never let a line
+    /// run empty, and pay a task switch for each record.
+    async fn queue(&self, mut record: ProducerRecord<'_>, mut turn: Option<Turn<'_>>) -> Result<Delivery> {
         let shared = self.shared();
         let size = record.size();
         shared.check(&record, size)?;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
-        let (mut deadline, mut reserved, mut joined) = (None, None, None);
-        if let (None, Some(custom)) = (record.partition, &shared.config.custom_partitioner) {
-            lock(&shared.state).transaction().map_or(Ok(()), |transaction| transaction.check_send(&mut joined))?;
-            let count = Box::pin(shared.metadata(record.topic, 0, *deadline.insert(deadline_after(shared.config.max_block)))).await?;
-            record.partition = custom.choose(&record, count)?;
-        }
+        let (mut began, mut reserved, mut joined) = (None, None, None);
+        let mut custom = shared.config.custom_partitioner.as_ref().filter(|_| record.partition.is_none());
         loop {
-            let appended = {
+            let step = {
                 let mut state = lock(&shared.state);
                 if let Some(transaction) = state.transaction() {
                     transaction.check_send(&mut joined)?;
@@ -148,19 +160,40 @@ impl Producer {
                 if state.closed {
                     return Err(Error::closed());
                 }
-                state.append(&record, size, timestamp, reserved.take())
+                let step = match custom {
+                    _ if turn.as_mut().is_some_and(|turn| turn.yields(&mut state.turnstile, record.partition)) => Step::AwaitTurn,
+                    Some(_) if state.knows(record.topic) => Step::ChoosePartition,
+                    Some(_) => Step::Appended(Appended::NeedsMetadata),
+                    None => Step::Appended(state.append(&record, size, timestamp, reserved.take())),
+                };
+                match (&mut turn, &step) {
+                    (Some(turn), Step::Appended(Appended::NeedsMetadata | Appended::NeedsMemory(_))) => turn.hold(&mut state.turnstile),
+                    (Some(turn), Step::Appended(Appended::NeedsPartition(it))) => turn.join(&mut state.turnstile, Line::Partition(*it)),
+                    _ => {}
+                }
+                step
             };
-            let mut deadline = || *deadline.get_or_insert_with(|| deadline_after(shared.config.max_block));
-            match appended {
-                Appended::Done { delivery, wake } => {
+            let mut began = || *began.get_or_insert_with(Instant::now);
+            // The waits are boxed, to keep the future of the common case small.
+            match step {
+                Step::Appended(Appended::Done { delivery, wake }) => {
                     if wake {
                         shared.wake_sender.notify_one();
                     }
                     return Ok(delivery);
                 }
-                // Boxed, to keep the future of the common case small.
-                Appended::NeedsMetadata => drop(Box::pin(shared.metadata(record.topic, record.partition.unwrap_or(0), deadline())).await?),
-                Appended::NeedsMemory(bytes) => reserved = Some(Box::pin(shared.reserve(bytes, deadline())).await?),
+                Step::Appended(Appended::NeedsMetadata) => drop(Box::pin(shared.metadata(record.topic, 0, began())).await?),
+                Step::Appended(Appended::NeedsPartition(it)) => drop(Box::pin(shared.metadata(record.topic, it, began())).await?),
+                Step::Appended(Appended::NeedsMemory(bytes)) => reserved = Some(Box::pin(shared.reserve(bytes, began())).await?),
+                Step::ChoosePartition => {
+                    let count = Box::pin(shared.metadata(record.topic, 0, began())).await?;
+                    record.partition = custom.take().map_or(Ok(None), |custom| custom.choose(&record, count))?;
+                }
+                Step::AwaitTurn => {
+                    // The calls ahead may need this memory.
+                    reserved = None;
+                    Box::pin(shared.await_turn(turn.as_ref(), &record, began())).await?;
+                }
             }
         }
     }
@@ -235,7 +268,7 @@ impl Producer {
 
     /// The number of partitions of `topic`. Like `send`, it creates the topic if the broker is configured to.
     pub async fn partition_count(&self, topic: &str) -> Result<i32> {
-        let count = self.shared().metadata(topic, 0, deadline_after(self.shared().config.max_block)).await?;
+        let count = self.shared().metadata(topic, 0, Instant::now()).await?;
         Ok(count.try_into().unwrap_or(i32::MAX))
     }
 
@@ -265,11 +298,11 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits until `topic` is known to have `partition`, and returns its partition count.
-    async fn metadata(&self, topic: &str, partition: i32, deadline: Instant) -> Result<usize> {
+    /// Waits until `topic` is known to have `partition`, and returns its partition count. The call has waited since `began`.
+    async fn metadata(&self, topic: &str, partition: i32, began: Instant) -> Result<usize> {
         check_topic_name(topic)?;
         let limit = self.config.send_limit();
-        let deadline = deadline.min(deadline_after(limit.time));
+        let deadline = later(began, limit.time);
         loop {
             let mut changed = pin!(self.metadata_changed.notified());
             changed.as_mut().enable();
@@ -285,13 +318,14 @@ impl Shared {
             self.wake_sender.notify_one();
             if timeout_at(deadline, changed).await.is_err() {
                 let (waited, servers) = (limit.time.as_millis(), &self.config.client.bootstrap_servers);
-                let message = format!("no metadata for {topic}-{partition} from {servers} within {} ({waited} ms)", limit.property);
+                let subject = if partition == 0 { topic.to_owned() } else { format!("{topic}-{partition}") };
+                let message = format!("no metadata for {subject} from {servers} within {} ({waited} ms)", limit.property);
                 return Err(Error::timeout(message, last));
             }
         }
     }
 
-    async fn reserve(&self, bytes: u32, deadline: Instant) -> Result<OwnedSemaphorePermit> {
+    async fn reserve(&self, bytes: u32, began: Instant) -> Result<OwnedSemaphorePermit> {
         struct Starved<'a>(&'a Shared);
         impl Drop for Starved<'_> {
             fn drop(&mut self) {
@@ -301,14 +335,29 @@ impl Shared {
         lock(&self.state).starved += 1;
         let _starved = Starved(self);
         self.wake_sender.notify_one();
-        match timeout_at(deadline, self.memory.clone().acquire_many_owned(bytes)).await {
-            Ok(permit) => permit.map_err(|_| Error::closed()),
-            Err(_) => {
-                let (size, waited) = (self.config.buffer_memory, self.config.max_block.as_millis());
-                let message = format!("buffer.memory ({size} bytes) stayed full for max.block.ms ({waited} ms)");
-                Err(Error::timeout(message, lock(&self.state).last_error.clone()))
-            }
+        let permit = timeout_at(later(began, self.config.max_block), self.memory.clone().acquire_many_owned(bytes)).await;
+        permit.map_err(|_| self.full_buffer_error())?.map_err(|_| Error::closed())
+    }
+
+    /// After `max.block.ms`, it fails with what the calls ahead are waiting for.
+    async fn await_turn(&self, turn: Option<&Turn<'_>>, record: &ProducerRecord<'_>, began: Instant) -> Result<()> {
+        let Some(turn) = turn else { return Ok(()) };
+        if timeout_at(later(began, self.config.max_block), turn.first()).await.is_ok() {
+            return Ok(());
         }
+        self.metadata(record.topic, record.partition.unwrap_or(0), began).await?;
+        if lock(&self.state).starved > 0 || self.memory.available_permits() < self.config.buffer_memory {
+            return Err(self.full_buffer_error());
+        }
+        let waited = self.config.max_block.as_millis();
+        let message = format!("an earlier send_and_wait for {} was not polled within max.block.ms ({waited} ms)", record.topic);
+        Err(Error::timeout(message, None))
+    }
+
+    fn full_buffer_error(&self) -> Error {
+        let (size, waited) = (self.config.buffer_memory, self.config.max_block.as_millis());
+        let message = format!("buffer.memory ({size} bytes) stayed full for max.block.ms ({waited} ms)");
+        Error::timeout(message, lock(&self.state).last_error.clone())
     }
 
     fn close(&self) {

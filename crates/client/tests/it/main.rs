@@ -15,6 +15,7 @@ mod groups;
 mod oauth;
 mod pausing;
 mod produce_faults;
+mod produce_order;
 mod producing;
 mod proxy;
 mod session;

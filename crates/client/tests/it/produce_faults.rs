@@ -191,19 +191,3 @@ async fn an_invalid_producer_id_is_not_used() {
     within(producer.send(topic.record()).await.unwrap()).await.unwrap();
     assert!(sent_batches(&proxy).iter().all(|batch| batch.producer_id >= 0));
 }
-
-#[tokio::test]
-async fn concurrent_calls_that_wait_store_their_records_in_the_order_of_their_first_polls() {
-    let (topic, producer) = (Topic::create(1).await, producer(bootstrap(), &[("linger.ms", "1000")]));
-    producer.send_and_wait(topic.record()).await.unwrap();
-    // More than a task's budget of 128.
-    let mut calls = Vec::from_iter((0..300).map(|_| Box::pin(producer.send_and_wait(topic.record()))));
-    std::future::poll_fn(|context| {
-        assert!(calls.iter_mut().all(|call| call.as_mut().poll(context).is_pending()));
-        std::task::Poll::Ready(())
-    })
-    .await;
-    for (offset, call) in (1..301).zip(calls).collect::<Vec<_>>().into_iter().rev() {
-        assert_eq!(within(call).await.unwrap().offset, Some(offset));
-    }
-}

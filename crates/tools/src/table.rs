@@ -32,7 +32,7 @@ impl Table {
 
     pub(crate) fn row(&mut self, cells: &[&dyn Display]) {
         assert_eq!(cells.len(), self.widths.len(), "a row has one cell per column");
-        self.rows.push(cells.iter().map(ToString::to_string).collect());
+        self.rows.push(cells.iter().map(printable).collect());
     }
 
     pub(crate) fn print(&self, context: &mut Context) {
@@ -60,9 +60,19 @@ pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
-/// The cell of a text that a client chose. A line break or an escape sequence must not reach the terminal.
+/// The cell of a text that a client chose, and that may be empty.
 pub(crate) fn untrusted_cell(text: &str) -> String {
-    or_dash(Some(text.escape_debug()))
+    or_dash(Some(printable(text)))
+}
+
+/// Escapes control characters, so that a text that a client chose can neither add lines nor control the terminal. [`Table::row`] does
+/// this for every cell.
+pub(crate) fn printable(text: impl Display) -> String {
+    let text = text.to_string();
+    if !text.contains(char::is_control) {
+        return text;
+    }
+    text.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }
 
 /// The cell of a count, with separators between its thousands. It is `?` if the count is unknown.
@@ -86,5 +96,12 @@ mod tests {
         let lines: Vec<String> = table.lines("|").collect();
         assert!(lines[0].starts_with("A  |B ") && lines[1].starts_with("1  |xx"));
         assert_eq!(lines[0].len(), lines[1].len());
+    }
+
+    #[test]
+    fn only_control_characters_are_escaped() {
+        let mut table = Table::narrow(&["A", "B"]);
+        table.row(&[&"a\u{1b}[2J\n\u{9b}", &r#"CN=O'Neil\, "é" कि"#]);
+        assert_eq!(table.lines("|").last().unwrap(), r#"a\u{1b}[2J\n\u{9b}|CN=O'Neil\, "é" कि|"#);
     }
 }

@@ -19,6 +19,7 @@ use super::access_state::{AccessState, quota_entity, user_of};
 use crate::acl_rules::{self, GROUP_DENIAL, Rules, SILENT_CONTROLLER};
 use crate::arguments::join;
 use crate::failure::{Result, rejected};
+use crate::table::printable;
 
 const DEFAULT_MECHANISM: &str = "SCRAM-SHA-512";
 /// The most that a controller creates in one request.
@@ -331,9 +332,4 @@ async fn delete_acls(admin: &Admin, acls: &[Acl]) -> Result<()> {
         try_join_all(filters.iter().map(|filter| admin.delete_acls(filter))).await?;
     }
     Ok(())
-}
-
-/// A stored name could otherwise add lines to a plan.
-pub(super) fn printable(text: impl ToString) -> String {
-    text.to_string().chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
 }

@@ -7,12 +7,12 @@ use milena_config::acl::GROUP_PREFIX;
 use milena_support::CollectByInsert;
 
 use super::access::{ALL_USERS, RESOURCES, USER_PREFIX, is_valid_host, is_valid_name};
-use super::access_plan::printable;
 use super::access_state::AccessState;
 use super::normalized;
 use crate::acl_rules;
 use crate::arguments::join;
 use crate::failure::Result;
+use crate::table::printable;
 
 /// The entity types of the quotas that a file cannot declare.
 const OTHER_QUOTAS: [&[&str]; 3] = [&["client-id"], &["user", "client-id"], &["ip"]];

@@ -37,3 +37,14 @@ fn a_group_shows_its_last_rebalances_but_not_in_kafkas_table() {
     assert_eq!(broker.tool("group describe g --output json").succeeded().json()[0]["rebalances"][0]["cause"], "member_left");
     assert!(!broker.tool("consumer-groups --describe --group g").succeeded().stdout.contains("member_left"));
 }
+
+#[test]
+fn a_group_name_cannot_control_the_terminal() {
+    let broker = Broker::start();
+    broker.pipe("produce t", b"a\n").succeeded();
+    broker.tool(&format!("consume t --group g{ESCAPE} --from-beginning --max-messages 1")).succeeded();
+    for line in ["group list", "consumer-groups --list", "consumer-groups --describe --all-groups"] {
+        let output = broker.tool(line).succeeded().stdout;
+        assert!(output.contains(r"g\u{1b}[2J") && !output.contains(ESCAPE), "{line}: {output}");
+    }
+}

@@ -195,7 +195,7 @@ async fn list(arguments: &Arguments, admin: &Admin, context: &mut Context) -> Re
     if arguments.output.is_json() {
         context.json(&groups.iter().map(|group| json!({"group": group.id, "type": group.group_type, "state": group.state})).collect());
     } else if arguments.state.is_none() && arguments.group_type.is_none() {
-        groups.iter().for_each(|group| outln!(context, "{}", group.id));
+        groups.iter().for_each(|group| outln!(context, "{}", crate::table::printable(&group.id)));
     } else {
         let mut table = Table::new(&[("GROUP", 25), ("TYPE", 20), ("STATE", 20)])
             .only_if(arguments.group_type.is_some(), &["TYPE"])

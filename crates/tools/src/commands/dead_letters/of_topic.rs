@@ -14,6 +14,7 @@ use crate::connect::{Settings, setup};
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected};
 use crate::signals::Signals;
+use crate::table::printable;
 use crate::table::{Table, or_dash};
 use crate::{progress, time};
 
@@ -68,7 +69,7 @@ fn list(summary: &Summary, arguments: &Arguments, context: &mut Context) {
     }
     let mut table = Table::narrow(&["ORIGIN", "LETTERS", "CAUSE", "LATEST-MESSAGE"]);
     for row in summary.rows() {
-        let text = |text: &Option<String>| or_dash(text.as_deref().map(one_line));
+        let text = |text: &Option<String>| or_dash(text.as_deref().map(printable));
         table.row(&[&text(&row.origin), &row.letters, &text(&row.cause), &text(&row.message)]);
     }
     table.print_spaced(context);
@@ -142,7 +143,7 @@ impl Run<'_> {
                 }
             };
             let record = &letter.record;
-            let key = one_line(&record.key().map_or("null".into(), String::from_utf8_lossy));
+            let key = printable(&record.key().map_or("null".into(), String::from_utf8_lossy));
             outln!(
                 self.context,
                 "{}\tOffset:{}\t{}\t{key}\t-> {place}",
@@ -211,9 +212,4 @@ impl From<Error> for Failure {
 
 fn letters(count: u64) -> String {
     format!("{count} dead letter{}", plural(count as usize))
-}
-
-/// Escapes control characters, so that a letter cannot add lines or control the terminal.
-fn one_line(text: &str) -> String {
-    text.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }

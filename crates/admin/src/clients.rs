@@ -45,7 +45,8 @@ pub struct Client {
     pub produced_bytes: u64,
     pub fetched_bytes: u64,
     pub throttle_ms: u64,
-    /// The API of most of its recent requests, if one has a majority. Otherwise it is any recent one.
+    /// The API of most of its recent requests, if one has a majority. Otherwise it is any recent one. Milena's own requests, which
+    /// travel in CreateTopics and DescribeLogDirs, count as `MilenaAdmin`.
     pub main_request: String,
     /// The time of the last write to each topic.
     pub written: BTreeMap<String, i64>,
@@ -176,8 +177,11 @@ impl Client {
         [&self.user, &self.client_id, &self.address, &self.software, &self.software_version]
     }
 
+    /// A connection counts as one request a second, so that a client that leaks connections is not listed last.
     fn load(&self) -> f64 {
-        self.requests_per_second * BYTES_PER_REQUEST as f64 + self.produced_bytes_per_second + self.fetched_bytes_per_second
+        (self.requests_per_second + self.connections as f64) * BYTES_PER_REQUEST as f64
+            + self.produced_bytes_per_second
+            + self.fetched_bytes_per_second
     }
 
     fn add(&mut self, other: Self) {
@@ -244,5 +248,11 @@ mod tests {
         let clients = merge(rows);
         assert_eq!(clients.iter().map(|client| client.client_id.as_str()).collect::<Vec<_>>(), ["flood", "bulk", "idle"]);
         assert_eq!((clients[1].connections, clients[1].produced_bytes_per_second, clients[1].written["orders"]), (2, 2e6, 2));
+    }
+
+    #[test]
+    fn many_idle_connections_outrank_an_ordinary_client() {
+        let clients = merge(vec![row("ordinary", 1, 40.0, 1e5), Client { connections: 300, ..row("leak", 1, 0.0, 0.0) }]);
+        assert_eq!(clients[0].client_id, "leak");
     }
 }

@@ -23,15 +23,15 @@ use milena_engine::authorizer::Subject;
 use milena_engine::metadata::is_held_name;
 use milena_engine::types::{Monotonic, TopicId};
 use milena_protocol::ErrorCode;
-use milena_protocol::api::ApiKey;
 pub(crate) use milena_protocol::enums::AclOperation as Operation;
 use milena_protocol::enums::AclResourceType;
 
 use self::denials::Denials;
+use super::audit::moves::OutsideCommits;
 use super::context::{Broker, Context, Facts, Principal};
 use super::quotas::Meters;
 use crate::cluster::NodeContext;
-use crate::observability::client_table::Sender;
+use crate::observability::client_table::{RequestKind, Sender};
 use crate::replica::partition::table::HostedTopic;
 use crate::runtime::refusal::Refusal;
 
@@ -90,6 +90,7 @@ pub(crate) struct Caller {
     grants: Grants,
     /// Locked only because handlers share the caller; no other task uses it.
     meters: Mutex<Meters>,
+    pub(super) outside_commits: OutsideCommits,
 }
 
 /// What was allowed under one image.
@@ -113,6 +114,7 @@ impl Caller {
             subject: OnceLock::new(),
             grants: Grants::default(),
             meters: Mutex::default(),
+            outside_commits: OutsideCommits::default(),
         }
     }
 
@@ -121,6 +123,7 @@ impl Caller {
         let previous = std::mem::replace(self, Self::new(principal));
         if previous.principal.name == self.principal.name {
             self.meters = previous.meters;
+            self.outside_commits = previous.outside_commits;
             self.has_acted_as_node = previous.has_acted_as_node;
         }
     }
@@ -180,9 +183,9 @@ impl Caller {
     }
 
     /// Counts a request in the client table.
-    pub(crate) fn count_request(&mut self, broker: &Broker, facts: &Facts, now: Monotonic, key: ApiKey, client_id: &[u8]) {
+    pub(crate) fn count_request(&mut self, broker: &Broker, facts: &Facts, now: Monotonic, kind: impl Into<RequestKind>, client_id: &[u8]) {
         let sender = Sender { user: &self.principal.name, client_id, address: facts.peer.ip(), software: facts.software.get() };
-        self.meters.get_mut().unwrap_or_else(PoisonError::into_inner).activity.on_request(&broker.client_table, now, key, sender);
+        self.meters.get_mut().unwrap_or_else(PoisonError::into_inner).activity.on_request(&broker.client_table, now, kind.into(), sender);
     }
 
     /// Logs a denial. `peer` is the same in every call.

@@ -14,7 +14,7 @@ use milena_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnReques
 use milena_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 
 use super::errors::transaction::fenced_as;
-use super::find_coordinator;
+use super::{fenced, find_coordinator};
 use crate::api::context::Context;
 use crate::coordinator::verification::Enlistment;
 use crate::coordinator::{OFFSETS_TOPIC, partition_of};
@@ -32,11 +32,14 @@ async fn add(context: &Context<'_>, request: AddOffsetsToTxnRequest) -> ErrorCod
     let Some(index) = context.node.image().topic(OFFSETS_TOPIC).map(|topic| partition_of(topic, &request.group_id)) else {
         return ErrorCode::CoordinatorNotAvailable;
     };
+    let producer = Identity::from_wire(request.producer_id, request.producer_epoch);
     let enlistment = Enlistment {
-        id: request.transactional_id,
-        producer: Identity::from_wire(request.producer_id, request.producer_epoch),
+        id: request.transactional_id.clone(),
+        producer,
         partitions: Partitions::from([(OFFSETS_TOPIC.into(), [index].into())]),
         verify_only: false,
     };
-    context.broker.coordinator.enlist(context.replicas, enlistment).await.code(OFFSETS_TOPIC, index)
+    let code = context.broker.coordinator.enlist(context.replicas, enlistment).await.code(OFFSETS_TOPIC, index);
+    fenced::log_if_producer_fenced(context, &request.transactional_id, producer, code);
+    code
 }

@@ -25,6 +25,7 @@ use milena_protocol::messages::add_partitions_to_txn_response::{
 
 use super::access::{Operation, Resource};
 use super::errors::transaction::{abortable_as, fenced_as};
+use super::fenced;
 use crate::api::context::Context;
 use crate::coordinator::verification::Enlistment;
 
@@ -81,6 +82,10 @@ async fn enlist(context: &Context<'_>, transaction: AddPartitionsToTxnTransactio
     let producer = Identity::from_wire(producer_id, producer_epoch);
     let enlistment = Enlistment { id: transactional_id.clone(), producer, partitions, verify_only };
     let enlisted = context.broker.coordinator.enlist(context.replicas, enlistment).await;
+    // Later versions come from a partition's leader, which logs its client itself.
+    if context.version < 4 {
+        fenced::log_if_producer_fenced(context, &transactional_id, producer, enlisted.common_code());
+    }
     let topic_results = topics.into_iter().map(|topic| {
         let results = topic.partitions.iter().map(|index| {
             let code = fenced_as(enlisted.code(&topic.name, PartitionIndex(*index)), context.version >= 2);

@@ -28,13 +28,16 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::access::{Operation, Resource};
 use super::as_java::{hyphenated, java_address};
+use super::fenced::StaticMember;
 use crate::api::context::Context;
 use crate::cluster::NodeContext;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
     let member_epoch = request.member_epoch;
-    match heartbeat(context, request).await.map_err(|refusal| super::link_extension::for_moved_member(context, member_epoch, refusal)) {
+    let member = StaticMember::of(&request.group_id, request.instance_id.as_deref());
+    let beat = heartbeat(context, request).await.inspect_err(|refusal| member.log_if_fenced(context, refusal.error));
+    match beat.map_err(|refusal| super::link_extension::for_moved_member(context, member_epoch, refusal)) {
         Ok(beat) => told(beat),
         Err(refusal) => ConsumerGroupHeartbeatResponse {
             error_code: refusal.error.code(),

@@ -43,6 +43,8 @@ pub struct Broker {
     pub(crate) schema_validator: super::produce::InstalledValidator,
     pub(crate) access: Access,
     pub(crate) audit: crate::audit::Audit,
+    pub(crate) change_log: super::audit::ChangeLog,
+    pub(crate) fenced: super::fenced::FencedClients,
     pub(crate) quotas: Quotas,
     pub(crate) links: Arc<Links>,
     pub(crate) clients: Clients,

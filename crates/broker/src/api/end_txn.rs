@@ -20,11 +20,13 @@ use milena_protocol::messages::end_txn_response::EndTxnResponse;
 
 use super::access::{self, Resource};
 use super::errors::transaction::fenced_as;
+use super::fenced;
 use crate::api::context::Context;
 
 pub(super) async fn handle(context: &Context<'_>, request: EndTxnRequest) -> EndTxnResponse {
+    let producer = Identity::from_wire(request.producer_id, request.producer_epoch);
     let operation = Operation::End {
-        producer: Identity::from_wire(request.producer_id, request.producer_epoch),
+        producer,
         outcome: if request.committed { Outcome::Commit } else { Outcome::Abort },
         protocol: if context.version >= 5 { Protocol::V2 } else { Protocol::V1 },
     };
@@ -35,7 +37,7 @@ pub(super) async fn handle(context: &Context<'_>, request: EndTxnRequest) -> End
         "" => Err(ErrorCode::InvalidRequest),
         id => context.broker.coordinator.transact(context.replicas, id, operation).await,
     };
-    match ended {
+    match ended.inspect_err(|code| fenced::log_if_producer_fenced(context, &request.transactional_id, producer, *code)) {
         Ok(next) if context.version >= 5 => {
             EndTxnResponse { producer_id: next.id.get(), producer_epoch: next.epoch.get(), ..EndTxnResponse::default() }
         }

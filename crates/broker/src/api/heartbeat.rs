@@ -19,12 +19,14 @@ use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
 use milena_protocol::messages::heartbeat_response::HeartbeatResponse;
 
 use super::access::{Operation, Resource};
+use super::fenced::StaticMember;
 use crate::api::context::Context;
 use crate::coordinator::CoordinatorError;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: HeartbeatRequest) -> HeartbeatResponse {
-    let error_code = match heartbeat(context, request).await {
+    let member = StaticMember::of(&request.group_id, request.group_instance_id.as_deref());
+    let error_code = match heartbeat(context, request).await.inspect_err(|refusal| member.log_if_fenced(context, refusal.error)) {
         Ok(()) => 0,
         Err(refusal) => refusal.error.code(),
     };

@@ -28,6 +28,7 @@ use milena_protocol::messages::init_producer_id_response::InitProducerIdResponse
 
 use super::access::{self, Resource};
 use super::errors::transaction::fenced_as;
+use super::fenced;
 use crate::api::context::Context;
 use crate::coordinator::transactions::fresh_producer_id;
 
@@ -55,7 +56,14 @@ async fn init(context: &Context<'_>, request: &InitProducerIdRequest) -> Result<
             let current = (request.producer_id != -1).then(|| Identity::from_wire(request.producer_id, request.producer_epoch));
             let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, current };
             let transact = |operation| context.broker.coordinator.transact(context.replicas, id, operation);
-            let producer = transact(operation.clone()).await?;
+            if current.is_none() {
+                fenced::note_successor(context, id);
+            }
+            let producer = transact(operation.clone()).await.inspect_err(|code| match current {
+                Some(producer) => fenced::log_if_producer_fenced(context, id, producer, *code),
+                None if *code == ErrorCode::InvalidTransactionTimeout => fenced::forget_successor(context, id),
+                None => {}
+            })?;
             let image = context.node.image();
             // An ID from a block that was allocated just now may lie beyond the image's range.
             let is_foreign = image.has_been_linked() && producer.id < image.own_producer_ids().start;

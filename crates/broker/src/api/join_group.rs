@@ -21,11 +21,13 @@ use milena_protocol::messages::join_group_response::{JoinGroupResponse, JoinGrou
 
 use super::access::{Operation, Resource};
 use super::as_java::{hyphenated, java_address};
+use super::fenced::StaticMember;
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
     let (version, asked_as) = (context.version, request.member_id.clone());
+    let member = StaticMember::of(&request.group_id, request.group_instance_id.as_deref());
     let error = match join(context, request).await {
         Ok(Ok(joined)) => {
             // Of a generation's members the leader alone is told the others.
@@ -47,7 +49,9 @@ pub(super) async fn handle(context: &Context<'_>, request: JoinGroupRequest) -> 
         | JoinError::Superseded
         | JoinError::Membership(_) => asked_as,
     };
-    refused(version, Refusal::from(error).error, told)
+    let error = Refusal::from(error).error;
+    member.log_if_fenced(context, error);
+    refused(version, error, told)
 }
 
 async fn join(context: &Context<'_>, request: JoinGroupRequest) -> Result<Result<Joined, JoinError>, Refusal> {

@@ -33,6 +33,8 @@ use milena_protocol::messages::offset_commit_response::{OffsetCommitResponse, Of
 use milena_protocol::{DecodeError, EncodeError, ErrorCode};
 
 use super::access::{Operation, Resource};
+use super::audit::moves::PendingMove;
+use super::fenced::StaticMember;
 use super::limits;
 use crate::api::context::{Context, RequestInfo};
 use crate::api::reply::{Output, ReplyHead};
@@ -94,6 +96,8 @@ struct Commit {
     places: Vec<usize>,
     /// The group's ID, if the commit does not come from a member.
     outside_of: Option<String>,
+    moved: Option<PendingMove>,
+    member: StaticMember,
     outcome: Outcome,
 }
 
@@ -111,13 +115,16 @@ impl Commit {
         let mut asked = Asked::default();
         let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
         let topics = request.topics.iter().map(|topic| check_topic(context, group_denial, &image, topic, &mut asked)).collect();
+        let member = StaticMember::of(&request.group_id, request.group_instance_id.as_deref());
+        let is_move = request.generation_id_or_member_epoch < 0 && !asked.partitions.is_empty();
+        let moved = is_move.then(|| PendingMove::of(context, &request.group_id, &asked.partitions)).flatten();
         let outcome = if asked.partitions.is_empty() {
             Outcome::Empty
         } else {
             pass_to_group(context, &request, asked.partitions).map_or_else(|refusal| Outcome::Known(Err(refusal)), Outcome::Waiting)
         };
         let outside_of = (request.generation_id_or_member_epoch < 0).then_some(request.group_id);
-        Self { topics, places: asked.places, outside_of, outcome }
+        Self { topics, places: asked.places, outside_of, moved, member, outcome }
     }
 
     fn poll(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
@@ -129,12 +136,17 @@ impl Commit {
     }
 
     fn into_response(self, context: &Context<'_>) -> OffsetCommitResponse {
-        let Self { mut topics, places, outside_of, outcome } = self;
+        let Self { mut topics, places, outside_of, moved, member, outcome } = self;
         let results = match outcome {
             Outcome::Empty => Ok(Vec::new()),
             Outcome::Waiting(_) => unreachable!("a commit is answered only once its outcome is known"),
             Outcome::Known(reply) => reply.and_then(|reply| codes_of(context, reply)),
         };
+        match (&results, moved.zip(outside_of.as_deref())) {
+            (Ok(codes), Some((moved, group))) => moved.log(context, group, codes),
+            (Ok(_), None) => {}
+            (Err(refusal), _) => member.log_if_fenced(context, refusal.error),
+        }
         let open = topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|partition| partition.error_code == 0);
         match results {
             Ok(codes) => {

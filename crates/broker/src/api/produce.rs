@@ -265,6 +265,12 @@ impl PendingProduce {
         })
     }
 
+    /// Whether it comes from a transactional producer with an outdated epoch.
+    pub(crate) fn is_fenced(&self) -> bool {
+        let is_fenced = |item: &Item| matches!(&item.outcome, Outcome::Refused(it) if it.error == ErrorCode::InvalidProducerEpoch);
+        self.transactional && self.items.iter().any(is_fenced)
+    }
+
     /// Whether its client packs batches that say what is not so.
     pub(crate) fn is_misdescribed(&self) -> bool {
         self.misdescribed

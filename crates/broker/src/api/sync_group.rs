@@ -17,11 +17,13 @@ use milena_protocol::messages::sync_group_request::SyncGroupRequest;
 use milena_protocol::messages::sync_group_response::SyncGroupResponse;
 
 use super::access::{Operation, Resource};
+use super::fenced::StaticMember;
 use crate::api::context::Context;
 use crate::runtime::refusal::Refusal;
 
 pub(super) async fn handle(context: &Context<'_>, request: SyncGroupRequest) -> SyncGroupResponse {
-    match sync(context, request).await {
+    let member = StaticMember::of(&request.group_id, request.group_instance_id.as_deref());
+    match sync(context, request).await.inspect_err(|refusal| member.log_if_fenced(context, refusal.error)) {
         Ok(synced) => SyncGroupResponse {
             protocol_type: synced.protocol_type,
             protocol_name: synced.protocol,

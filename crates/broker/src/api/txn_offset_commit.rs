@@ -27,6 +27,7 @@ use milena_protocol::kafka_4_4::txn_offset_commit_response::{
 
 use super::access::{Operation, Resource};
 use super::errors::transaction::of_verification;
+use super::fenced::{self, StaticMember};
 use crate::api::context::Context;
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::verification::{self, Enlistment, is_temporary};
@@ -40,7 +41,12 @@ pub(super) async fn handle(context: &Context<'_>, request: TxnOffsetCommitReques
     let mut topics: Vec<_> = request.topics.iter().map(|topic| check_topic(context, denial, topic, &mut offsets)).collect();
     if !offsets.is_empty() {
         let count = offsets.len();
-        let codes = commit(context, &request, offsets).await.unwrap_or_else(|refusal| vec![refusal.error; count]);
+        let codes = commit(context, &request, offsets).await.unwrap_or_else(|refusal| {
+            let producer = Identity::from_wire(request.producer_id, request.producer_epoch);
+            fenced::log_if_producer_fenced(context, &request.transactional_id, producer, refusal.error);
+            StaticMember::of(&request.group_id, request.group_instance_id.as_deref()).log_if_fenced(context, refusal.error);
+            vec![refusal.error; count]
+        });
         let open = topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|partition| partition.error_code == 0);
         open.zip(codes).for_each(|(partition, code)| partition.error_code = code.code());
     }

@@ -237,7 +237,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Runs `access` on the machine without waiting for commits. `None` while the shard is not active.
-    pub(super) fn with_machine<T>(&self, access: impl FnOnce(&mut M) -> T) -> Option<T> {
+    pub(crate) fn with_machine<T>(&self, access: impl FnOnce(&mut M) -> T) -> Option<T> {
         self.lock().active().ok().map(|active| access(&mut active.machine))
     }
 

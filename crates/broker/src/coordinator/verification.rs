@@ -55,6 +55,11 @@ impl Enlisted {
         self.exceptions.get(topic).and_then(|codes| codes.get(&index)).copied().unwrap_or(self.others)
     }
 
+    /// The result of the partitions that have none of their own.
+    pub(crate) fn common_code(&self) -> ErrorCode {
+        self.others
+    }
+
     fn is_temporary(&self) -> bool {
         self.exceptions.values().flat_map(BTreeMap::values).chain([&self.others]).any(|code| is_temporary(*code))
     }

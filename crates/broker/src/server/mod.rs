@@ -510,6 +510,8 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         schema_validator: crate::api::produce::InstalledValidator::default(),
         access: Access::new(&config),
         audit: Default::default(),
+        change_log: Default::default(),
+        fenced: Default::default(),
         quotas: Quotas::new(&config),
         links: Arc::default(),
         coordinator: Coordinator::default(),

@@ -135,7 +135,7 @@ async fn heartbeat(client: &mut Client, member: &str, generation: i32) -> i16 {
 }
 
 /// Commits for `orders`-0 in a version that goes by names.
-async fn commit(client: &mut Client, member: &str, generation: i32, offset: i64) -> i16 {
+pub(crate) async fn commit(client: &mut Client, member: &str, generation: i32, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition {
         committed_offset: offset,
         committed_metadata: Some("note".to_owned()),

@@ -54,7 +54,7 @@ async fn three_nodes() -> TestCluster {
     cluster
 }
 
-async fn coordinator() -> TestCluster {
+pub(crate) async fn coordinator() -> TestCluster {
     let options = [("offsets.topic.num.partitions", "1"), ("group.initial.rebalance.delay.ms", "0")];
     let cluster = TestCluster::builder().combined(1).options(&options).start().await;
     let find = FindCoordinatorRequest { coordinator_keys: vec!["g".to_owned()], ..Default::default() };
@@ -141,6 +141,11 @@ fn a_topic_lists_its_writer_and_its_reader_without_a_group_but_no_follower() {
         let busiest = all.iter().max_by_key(|client| client.requests).unwrap();
         assert_eq!((&*busiest.client_id, &*busiest.main_request, &*busiest.user, busiest.requests), ("flood", "Metadata", "ANONYMOUS", 50));
         assert_eq!(clients(&mut operator, Some("absent")).await, Err(3));
+
+        door::create(&mut cluster.client(1).await.with_client_id("creator"), "other", 1, &[]).await;
+        let all = clients(&mut cluster.client(1).await.with_client_id("tool"), None).await.unwrap().clients;
+        let mostly = |id: &str| all.iter().find(|client| client.client_id == id).unwrap().main_request.as_str();
+        assert_eq!(["creator", "tool"].map(mostly), ["CreateTopics", "MilenaAdmin"]);
     });
 }
 

@@ -1,6 +1,6 @@
 //! The audit events of the requests that change options, features, brokers and voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::audit::{Activity, Change, HIDDEN, Resource};
 use milena_config::broker::AUDIT_ENABLE;
@@ -61,7 +61,15 @@ pub(super) fn shown_for_topic(name: &str, value: Option<&str>) -> Value {
     shown(TOPIC, name, value)
 }
 
-fn current_options<'a>(image: &'a Image, resource_type: i8, name: &str) -> Option<&'a BTreeMap<String, String>> {
+/// `None` also for a resource that is in `seen`, so that a request cannot multiply large values by repeating its name.
+fn current_options<'a>(
+    image: &'a Image,
+    (resource_type, name): (i8, &'a str),
+    seen: &mut BTreeSet<(i8, &'a str)>,
+) -> Option<&'a BTreeMap<String, String>> {
+    if !seen.insert((resource_type, name)) {
+        return None;
+    }
     let kind = match resource_type {
         TOPIC => ConfigKind::Topic,
         // Other names hold the cluster's own state.
@@ -95,9 +103,9 @@ impl Audited for AlterConfigsRequest {
     const IS_REPAIR: bool = true;
 
     fn change(&self, context: &Context<'_>) -> Option<Change> {
-        let image = context.node.image();
+        let (image, mut seen) = (context.node.image(), BTreeSet::new());
         let resources = self.resources.iter().map(|asked| {
-            let (kind, current) = (asked.resource_type, current_options(&image, asked.resource_type, &asked.resource_name));
+            let (kind, current) = (asked.resource_type, current_options(&image, (asked.resource_type, &asked.resource_name), &mut seen));
             let old: Map<_, _> =
                 current.into_iter().flatten().map(|(name, value)| (name.clone(), shown(kind, name, Some(value)))).collect();
             let new: Map<_, _> = asked.configs.iter().map(|it| (it.name.clone(), shown(kind, &it.name, it.value.as_deref()))).collect();
@@ -131,13 +139,13 @@ impl Audited for IncrementalAlterConfigsRequest {
     const IS_REPAIR: bool = true;
 
     fn change(&self, context: &Context<'_>) -> Option<Change> {
-        let image = context.node.image();
+        let (image, mut seen) = (context.node.image(), BTreeSet::new());
         let resources = self.resources.iter().map(|asked| {
-            let (kind, current) = (asked.resource_type, current_options(&image, asked.resource_type, &asked.resource_name));
+            let (kind, current) = (asked.resource_type, current_options(&image, (asked.resource_type, &asked.resource_name), &mut seen));
             let (mut old, mut new) = (Map::new(), Map::new());
             for option in &asked.configs {
                 let before = current.and_then(|options| options.get(&option.name));
-                old.insert(option.name.clone(), shown(kind, &option.name, before.map(String::as_str)));
+                old.entry(option.name.clone()).or_insert_with(|| shown(kind, &option.name, before.map(String::as_str)));
                 let value = shown(kind, &option.name, option.value.as_deref());
                 let after = match option.config_operation {
                     1 => Value::Null,

@@ -20,8 +20,8 @@ pub(in crate::api) async fn around(
     serve: impl Future<Output = Result<Vec<u8>, Refusal>>,
 ) -> Result<Vec<u8>, Refusal> {
     let is_link = body.starts_with(REQUEST_PREFIX);
-    let recording = match context.is_audited(false).then(|| describe(context, body, is_link)).flatten() {
-        Some(change) => Some(context.begin(change, true).await?),
+    let recording = match context.is_origin().then(|| describe(context, body, is_link)).flatten() {
+        Some(change) => Some(context.begin(change, true, false).await?),
         None => None,
     };
     let served = serve.await;

@@ -1,11 +1,14 @@
-//! Records the requests that change something in the audit log.
+//! Records the requests that change something in the audit log, if that is on, and always in the node's own `log`.
 //!
 //! The node that the client has reached records the request, so forwarding and its retries add no events. The files beside this one
-//! describe each API: `topics`, `groups`, `security`, `cluster`, and `commands` for Milena's own requests.
+//! describe each API: `topics`, `groups`, `security`, `cluster`, `commands` for Milena's own requests, and `moves` for
+//! OffsetCommit.
 
 mod cluster;
 pub(super) mod commands;
 mod groups;
+mod log;
+pub(super) mod moves;
 mod security;
 mod topics;
 
@@ -14,6 +17,7 @@ use std::collections::BTreeMap;
 use milena_admin::audit::{Change, Outcome};
 use milena_protocol::ErrorCode;
 
+pub(crate) use self::log::ChangeLog;
 use super::context::Context;
 use crate::audit::event::Actor;
 use crate::audit::{self, Begun};
@@ -41,7 +45,8 @@ pub(super) trait Audited {
 /// A change whose event waits for its outcome.
 #[derive(Debug)]
 pub(super) struct Recording {
-    begun: Begun,
+    /// `None` while the audit log is off.
+    begun: Option<Begun>,
     pub(super) change: Change,
 }
 
@@ -50,20 +55,28 @@ impl Context<'_> {
         Actor::new(&self.principal().to_string(), Some(self.facts.peer.ip())).with_client_id(&self.client_id())
     }
 
-    /// Whether this node records the caller's changes.
-    fn is_audited(&self, is_forced: bool) -> bool {
-        !self.caller.is_node() && !self.caller.is_forwarded() && (is_forced || audit::is_enabled(self.node))
+    /// Whether the caller is a client that has reached this node, which therefore records its changes.
+    fn is_origin(&self) -> bool {
+        !self.caller.is_node() && !self.caller.is_forwarded()
     }
 
     /// Commits the event of the change that `describe` returns. After an error, the change must not be made.
     pub(super) async fn begin_change(&self, describe: impl FnOnce() -> Change, is_repair: bool) -> Result<Option<Recording>, Refusal> {
-        if self.is_audited(false) { self.begin(describe(), is_repair).await.map(Some) } else { Ok(None) }
+        if self.is_origin() { self.begin(describe(), is_repair, false).await.map(Some) } else { Ok(None) }
     }
 
-    async fn begin(&self, change: Change, is_repair: bool) -> Result<Recording, Refusal> {
-        let begun = Box::pin(audit::begin(self.node, &self.actor(), &change, is_repair)).await?;
+    /// `is_forced`: it has an event even if the audit log is off.
+    async fn begin(&self, change: Change, is_repair: bool, is_forced: bool) -> Result<Recording, Refusal> {
+        let mut begun = None;
+        if is_forced || audit::is_enabled(self.node) {
+            begun = Some(Box::pin(audit::begin(self.node, &self.actor(), &change, is_repair)).await?);
+        }
         self.caller.begin_change();
         Ok(Recording { begun, change })
+    }
+
+    fn log_change(&self, change: &Change) {
+        self.broker.change_log.write(self.node.monotonic(), &self.actor(), change);
     }
 
     pub(super) async fn finish_change(&self, Recording { begun, mut change }: Recording) {
@@ -75,7 +88,10 @@ impl Context<'_> {
                 }
             }
         }
-        Box::pin(audit::finish(self.node, begun, &self.actor(), &change)).await;
+        self.log_change(&change);
+        if let Some(begun) = begun {
+            Box::pin(audit::finish(self.node, begun, &self.actor(), &change)).await;
+        }
     }
 }
 
@@ -85,9 +101,9 @@ pub(super) async fn around<R: Audited, F: Future<Output = R::Response>>(
     request: R,
     handle: impl FnOnce(R) -> F,
 ) -> R::Response {
-    let recording = match context.is_audited(request.enables_audit()).then(|| request.change(context)).flatten() {
+    let recording = match context.is_origin().then(|| request.change(context)).flatten() {
         None => None,
-        Some(change) => match context.begin(change, R::IS_REPAIR).await {
+        Some(change) => match context.begin(change, R::IS_REPAIR, request.enables_audit()).await {
             Ok(recording) => Some(recording),
             Err(refusal) => return request.refused(context.version, refusal),
         },

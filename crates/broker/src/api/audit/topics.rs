@@ -1,5 +1,7 @@
 //! The audit events of the requests that change topics and partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use milena_admin::audit::{Activity, Change, Resource};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{PartitionIndex, TopicId};
@@ -50,7 +52,7 @@ impl Audited for CreateTopicsRequest {
     fn conclude(response: &CreateTopicsResponse, change: &mut Change) {
         conclude_by_name(change, response.topics.iter().map(|topic| (&topic.name, topic.error_code)));
         let created = response.topics.iter().filter(|topic| topic.error_code == 0);
-        let created: std::collections::BTreeMap<_, _> = created.map(|topic| (&topic.name, topic)).collect();
+        let created: BTreeMap<_, _> = created.map(|topic| (&topic.name, topic)).collect();
         for resource in &mut change.resources {
             // Versions before 5 do not return the counts, and those before 7 not the ID.
             if let Some(topic) = created.get(&resource.name).filter(|topic| topic.num_partitions > 0) {
@@ -71,19 +73,22 @@ impl Audited for DeleteTopicsRequest {
     type Response = DeleteTopicsResponse;
 
     fn change(&self, context: &Context<'_>) -> Option<Change> {
-        let image = context.node.image();
+        let (image, mut seen) = (context.node.image(), BTreeSet::new());
         let by_id = self.topics.iter().map(|topic| (topic.name.as_deref(), topic.topic_id));
         let topics = self.topic_names.iter().map(|name| (Some(name.as_str()), Uuid::default())).chain(by_id).map(|(name, id)| {
             let known = name.map_or_else(|| image.topic_by_id(TopicId(id.0)), |name| image.topic(name));
             let name = name.map(str::to_owned).or_else(|| known.map(|topic| topic.name.to_string())).unwrap_or_else(|| id.to_string());
-            Resource::new("Topic", name).from(known.map_or(Value::Null, |topic| described(&image, topic)))
+            // A request must not multiply a topic's options by repeating its name.
+            Resource::new("Topic", name)
+                .from(known.filter(|topic| seen.insert(topic.id)).map_or(Value::Null, |topic| described(&image, topic)))
         });
         Some(Change::new("DeleteTopics", Activity::Delete, topics.collect()))
     }
 
     fn conclude(response: &DeleteTopicsResponse, change: &mut Change) {
         // A topic that was named by its ID is refused without its name.
-        let name_of = |id: String| change.resources.iter().find(|it| it.old["topic_id"] == id).map_or(id.clone(), |it| it.name.clone());
+        let names: BTreeMap<_, _> = change.resources.iter().filter_map(|it| Some((it.old["topic_id"].as_str()?, &it.name))).collect();
+        let name_of = |id: String| names.get(id.as_str()).map(|name| (*name).clone()).unwrap_or(id);
         let failed = response.responses.iter().filter(|result| result.error_code != 0);
         let named = failed.map(|it| (it.name.clone().unwrap_or_else(|| name_of(it.topic_id.to_string())), it.error_code));
         let results: Vec<_> = named.collect();
@@ -148,7 +153,7 @@ impl Audited for DeleteRecordsRequest {
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|result| (partition_name(&topic.name, result.partition_index), result)));
-        let results: std::collections::BTreeMap<_, _> = results.collect();
+        let results: BTreeMap<_, _> = results.collect();
         for resource in &mut change.resources {
             let Some(result) = results.get(&resource.name) else { continue };
             resource.outcome = outcome(result.error_code);

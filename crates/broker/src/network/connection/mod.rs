@@ -404,7 +404,7 @@ impl Connection {
                 self.node.metrics.requests.count(key, version);
                 self.produced = true;
                 self.produce_requests = self.produce_requests.filter(|_| !pending.is_misdescribed()).map(|begun| begun + 1);
-                self.ring.push_back(Pending::Produce(pending));
+                self.push_produce(pending, range)?;
             } else if key == ApiKey::OffsetCommit && follows_own_kind && frame.len() <= offset_commit::PIPELINED_BYTES_MAX {
                 self.caller.begin_request(&self.broker, head.client_id);
                 self.caller.count_request(&self.broker, &self.facts, now.monotonic, key, head.client_id);
@@ -459,13 +459,27 @@ impl Connection {
     }
 
     /// Handles a request that follows the login on a broker listener, and counts it in the client table.
+    /// `range` is where the request lies in the received bytes.
+    fn push_produce(&mut self, pending: Box<produce::PendingProduce>, range: Range<usize>) -> Result<(), End> {
+        let is_fenced = pending.is_fenced();
+        self.ring.push_back(Pending::Produce(pending));
+        if is_fenced {
+            let frame = &self.receive.bytes()[range];
+            let Head { version, client_id, body, .. } = Head::parse(frame)?;
+            let request = RequestInfo { broker: &self.broker, facts: &self.facts, client_id, version };
+            api::fenced::log_fenced_produce(&Context::new(request, &self.caller), &frame[body..]);
+        }
+        Ok(())
+    }
+
     async fn handle_client_frame(&mut self, frame: &[u8]) -> Result<(), End> {
-        let Head { key, version, client_id, .. } = Head::parse(frame)?;
+        let Head { key, version, client_id, body, .. } = Head::parse(frame)?;
         let now = self.node.monotonic();
         // From version 3 on, ApiVersions names the client's software, which is part of its identity in the table.
         let names_software = key == ApiKey::ApiVersions && version >= 3;
         if !names_software {
-            self.caller.count_request(&self.broker, &self.facts, now, key, client_id);
+            let kind = api::request_kind::of(&self.node, key, version, &frame[body..]);
+            self.caller.count_request(&self.broker, &self.facts, now, kind, client_id);
         }
         self.handle_frame(frame).await?;
         if names_software && self.facts.software.get().is_some() {

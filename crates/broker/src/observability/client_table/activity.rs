@@ -8,7 +8,7 @@ use milena_engine::types::{Monotonic, TopicId};
 use milena_protocol::api::ApiKey;
 
 use super::ClientTable;
-use super::entry::{Access, Entry, Identity, Sender};
+use super::entry::{Access, Entry, Identity, RequestKind, Sender};
 use crate::runtime::compression;
 
 /// A connection that the table has no room for stays away from its lock for this long.
@@ -43,10 +43,10 @@ impl Drop for Row {
 }
 
 impl Activity {
-    pub(crate) fn on_request(&mut self, table: &ClientTable, now: Monotonic, key: ApiKey, sender: Sender<'_>) {
+    pub(crate) fn on_request(&mut self, table: &ClientTable, now: Monotonic, kind: RequestKind, sender: Sender<'_>) {
         self.began = now;
         // A follower's probes are left out like its fetches.
-        if key == ApiKey::ApiVersions
+        if kind == ApiKey::ApiVersions.into()
             && [compression::PLAIN_CLIENT_ID, compression::CLIENT_ID].iter().any(|id| id.as_bytes() == sender.client_id)
         {
             return;
@@ -63,7 +63,7 @@ impl Activity {
             Some(_) => {}
         }
         if let Some(Row(entry)) = &self.row {
-            entry.on_request(now, key);
+            entry.on_request(now, kind);
         }
     }
 

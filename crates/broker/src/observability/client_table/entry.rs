@@ -56,6 +56,28 @@ impl Identity {
     }
 }
 
+/// What a request counts as.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct RequestKind(i16);
+
+impl RequestKind {
+    /// One of Milena's own requests, in whichever API it travels.
+    pub(crate) const OWN: Self = Self(-2);
+
+    fn name(self) -> String {
+        match self {
+            Self::OWN => "MilenaAdmin".to_owned(),
+            Self(code) => ApiKey::from_i16(code).map(|key| format!("{key:?}")).unwrap_or_default(),
+        }
+    }
+}
+
+impl From<ApiKey> for RequestKind {
+    fn from(key: ApiKey) -> Self {
+        Self(key.code())
+    }
+}
+
 /// How a client uses a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Access {
@@ -149,13 +171,13 @@ impl Entry {
         }
     }
 
-    pub(super) fn on_request(&self, now: Monotonic, key: ApiKey) {
+    pub(super) fn on_request(&self, now: Monotonic, RequestKind(code): RequestKind) {
         self.requests.add(now, 1);
         self.last_seen.set(now);
-        match (self.main_request.load(Relaxed) == key.code(), self.lead.load(Relaxed)) {
+        match (self.main_request.load(Relaxed) == code, self.lead.load(Relaxed)) {
             (true, MAX_LEAD..) => {}
             (true, lead) => self.lead.store(lead + 1, Relaxed),
-            (false, 0) => self.main_request.store(key.code(), Relaxed),
+            (false, 0) => self.main_request.store(code, Relaxed),
             (false, lead) => self.lead.store(lead - 1, Relaxed),
         }
     }
@@ -198,7 +220,7 @@ impl Entry {
         client.produced_bytes = self.produced_bytes.total();
         client.fetched_bytes = self.fetched_bytes.total();
         client.throttle_ms = self.throttle_ms.total();
-        client.main_request = ApiKey::from_i16(self.main_request.load(Relaxed)).map(|key| format!("{key:?}")).unwrap_or_default();
+        client.main_request = RequestKind(self.main_request.load(Relaxed)).name();
         client
     }
 }

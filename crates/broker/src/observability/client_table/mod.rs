@@ -23,7 +23,7 @@ use milena_admin::clients::BrokerClients;
 use milena_engine::types::{BrokerId, Monotonic, Now, TopicId};
 
 pub(crate) use self::activity::Activity;
-pub(crate) use self::entry::{Access, Sender};
+pub(crate) use self::entry::{Access, RequestKind, Sender};
 use self::entry::{Entry, Identity, LastSeen, TopicUse, wall_ms};
 
 const MAX_CLIENTS: usize = 5000;

@@ -18,7 +18,7 @@ fn topic(number: u32) -> TopicId {
 
 fn request(table: &ClientTable, connection: &mut Activity, seconds: u32, client_id: &str, key: ApiKey) {
     let sender = Sender { user: "shop", client_id: client_id.as_bytes(), address: Ipv4Addr::LOCALHOST.into(), software: None };
-    connection.on_request(table, at(seconds), key, sender);
+    connection.on_request(table, at(seconds), key.into(), sender);
 }
 
 fn produce(table: &ClientTable, connection: &mut Activity, seconds: u32, client_id: &str, topics: std::ops::Range<u32>) {

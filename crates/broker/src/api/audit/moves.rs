@@ -1,0 +1,107 @@
+//! Logs who has moved a group's offsets from outside.
+//!
+//! A consumer that assigns itself partitions sends the same request as a tool that resets offsets, but repeats it on its connection for
+//! as long as it runs. Only the first commits of such a series are logged.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use milena_admin::audit::{Activity, Change, Resource};
+use milena_engine::group::CommitPartition;
+use milena_engine::types::{Monotonic, Offset, PartitionIndex};
+use serde_json::{Map, Value};
+
+use super::partition_name;
+use crate::api::context::Context;
+
+const LOGGED_COMMITS: u8 = 3;
+/// A longer pause ends a series.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+/// A mirror commits for many groups on one connection.
+const GROUPS_MAX: usize = 1000;
+/// The console keeps its connections, and commits only when a user moves a group.
+const CONSOLE_CLIENT_ID: &[u8] = b"milena-console";
+
+/// One connection's series of commits from outside, by the hash of the group ID.
+#[derive(Debug, Default)]
+pub(in crate::api) struct OutsideCommits(Mutex<BTreeMap<u64, Series>>);
+
+#[derive(Debug)]
+struct Series {
+    logged: u8,
+    last: Monotonic,
+}
+
+impl OutsideCommits {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Series>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes a commit. Returns whether its series has had all its lines.
+    fn is_routine(&self, now: Monotonic, group: &str) -> bool {
+        let mut all = self.lock();
+        let Some(series) = all.get_mut(&key_of(group)) else { return false };
+        if now - std::mem::replace(&mut series.last, now) > PAUSE_MAX {
+            series.logged = 0;
+        }
+        series.logged >= LOGGED_COMMITS
+    }
+
+    /// Counts a line, unless the series has had all its lines.
+    fn admit(&self, now: Monotonic, group: &str) -> bool {
+        let (mut all, key) = (self.lock(), key_of(group));
+        if all.len() >= GROUPS_MAX && !all.contains_key(&key) {
+            all.pop_first();
+        }
+        let series = all.entry(key).or_insert(Series { logged: 0, last: now });
+        series.logged = series.logged.saturating_add(1);
+        series.logged <= LOGGED_COMMITS
+    }
+}
+
+fn key_of(group: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    group.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The offsets of a commit from outside, kept until its results are known.
+#[derive(Debug)]
+pub(in crate::api) struct PendingMove(Vec<CommitPartition>);
+
+impl PendingMove {
+    /// `None` if the commit is not to be logged.
+    pub(in crate::api) fn of(context: &Context<'_>, group: &str, partitions: &[CommitPartition]) -> Option<Self> {
+        let is_quiet = !context.is_origin() || context.caller.outside_commits.is_routine(context.node.monotonic(), group);
+        (!is_quiet).then(|| Self(partitions.to_vec()))
+    }
+
+    /// `codes` has the error code of each partition.
+    pub(in crate::api) fn log(self, context: &Context<'_>, group: &str, codes: &[i16]) {
+        let is_admitted =
+            || context.client_id == CONSOLE_CLIENT_ID || context.caller.outside_commits.admit(context.node.monotonic(), group);
+        if codes.contains(&0) && is_admitted() {
+            let committed = self.0.iter().zip(codes).filter(|(_, code)| **code == 0);
+            context.log_group_move("OffsetCommit", group, committed.map(|(it, _)| (it.topic.as_str(), it.partition, it.offset)));
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Logs that the caller has stored `offsets` for `group`, in one line for each topic.
+    pub(in crate::api) fn log_group_move<'a>(
+        &self,
+        operation: &str,
+        group: &str,
+        offsets: impl IntoIterator<Item = (&'a str, PartitionIndex, Offset)>,
+    ) {
+        let mut topics: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+        for (topic, partition, offset) in offsets {
+            topics.entry(topic).or_default().insert(partition_name(topic, partition.get()), offset.get().into());
+        }
+        let resources = topics.into_values().map(|offsets| Resource::new("Group", group).to(offsets.into()));
+        self.log_change(&Change::new(operation, Activity::Update, resources.collect()));
+    }
+}

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use milena_engine::group::{GroupId, GroupShard, InstanceId};
-use milena_engine::transaction::Identity;
+use milena_engine::transaction::{Identity, State};
 use milena_protocol::ErrorCode;
 use milena_protocol::batch::BatchHeader;
 use milena_protocol::messages::produce_request::ProduceRequestView;
@@ -102,7 +102,11 @@ fn owner_of(machine: &GroupShard, group: &GroupId, instance: &InstanceId) -> Opt
 /// with an open transaction long before the successor has its response.
 pub(super) fn note_successor(context: &Context<'_>, id: &str) {
     let shard = context.broker.coordinator.transaction_shard(context.node, id).ok();
-    let Some(replaces) = shard.and_then(|shard| shard.with_machine(|machine| Some(machine.get(id)?.producer))).flatten() else { return };
+    let current = shard.and_then(|shard| shard.with_machine(|machine| machine.get(id).map(|it| (it.producer, it.state))));
+    let Some((replaces, state)) = current.flatten() else { return };
+    if state == State::Ongoing {
+        log_takeover(context, id, replaces);
+    }
     let (successor, key) = (Successor { replaces, actor: context.actor() }, key_of(id));
     let Successors { known, order } = &mut *context.broker.fenced.successors();
     if known.insert(key, successor).is_none() {
@@ -115,11 +119,21 @@ pub(super) fn note_successor(context: &Context<'_>, id: &str) {
     }
 }
 
-/// Undoes [`note_successor`] after an invalid request.
-pub(super) fn forget_successor(context: &Context<'_>, id: &str) {
-    let (key, mut successors) = (key_of(id), context.broker.fenced.successors());
-    successors.known.remove(&key);
-    successors.order.retain(|other| *other != key);
+/// A producer with an open transaction is refused by a partition's leader, which does not know its successor, and librdkafka then sends
+/// nothing more. This line has the other half.
+fn log_takeover(context: &Context<'_>, id: &str, producer: Identity) {
+    let Some(suppressed) = context.broker.fenced.admit(context, (id, "takeover")) else { return };
+    let actor = context.actor();
+    tracing::info!(
+        transactional_id = cut(id),
+        producer_id = producer.id.get(),
+        epoch = producer.epoch.get(),
+        owner_principal = actor.principal.as_str(),
+        owner_address = actor.address.map(tracing::field::display),
+        owner_client_id = actor.client_id.as_deref(),
+        suppressed = (suppressed > 0).then_some(suppressed),
+        "transaction_taken_over"
+    );
 }
 
 /// `error` is the result of a request of `producer`.

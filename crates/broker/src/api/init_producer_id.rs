@@ -56,14 +56,12 @@ async fn init(context: &Context<'_>, request: &InitProducerIdRequest) -> Result<
             let current = (request.producer_id != -1).then(|| Identity::from_wire(request.producer_id, request.producer_epoch));
             let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, current };
             let transact = |operation| context.broker.coordinator.transact(context.replicas, id, operation);
-            if current.is_none() {
+            let timeout = Duration::from_millis(u64::try_from(request.transaction_timeout_ms).unwrap_or(0));
+            if current.is_none() && !timeout.is_zero() && timeout <= context.node.config.transactions.max_timeout {
                 fenced::note_successor(context, id);
             }
-            let producer = transact(operation.clone()).await.inspect_err(|code| match current {
-                Some(producer) => fenced::log_if_producer_fenced(context, id, producer, *code),
-                None if *code == ErrorCode::InvalidTransactionTimeout => fenced::forget_successor(context, id),
-                None => {}
-            })?;
+            let log = |code: &ErrorCode| current.into_iter().for_each(|it| fenced::log_if_producer_fenced(context, id, it, *code));
+            let producer = transact(operation.clone()).await.inspect_err(log)?;
             let image = context.node.image();
             // An ID from a block that was allocated just now may lie beyond the image's range.
             let is_foreign = image.has_been_linked() && producer.id < image.own_producer_ids().start;

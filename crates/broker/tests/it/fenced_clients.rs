@@ -90,7 +90,10 @@ fn a_fenced_producer_is_logged_with_its_successor_but_a_timeout_has_none() {
         let cluster = coordinator().await;
         let (_, old) = begin(&cluster, "old", 60_000).await;
         let (mut client, new) = begin(&cluster, "new", 1000).await;
-        assert_eq!(log.take("producer_fenced"), [""; 0], "a producer that restarts is healthy");
+        assert_logged(&log, "payments", &["transaction_taken_over", &both("old", "new")[1]]);
+        // It takes nothing over.
+        let invalid = cluster.client(1).await.call(&transactions::init("payments", 0), 5).await.unwrap();
+        assert_eq!((invalid.error_code, log.take("payments").len()), (ErrorCode::InvalidTransactionTimeout.code(), 0));
         for request in ["produce", "add-partition", "add-offsets", "end"] {
             let mut client = cluster.client(1).await.with_client_id(request);
             for _ in 0..2 {

@@ -27,7 +27,7 @@ pub(crate) use milena_protocol::enums::AclOperation as Operation;
 use milena_protocol::enums::AclResourceType;
 
 use self::denials::Denials;
-use super::audit::moves::OutsideCommits;
+use super::audit::moves;
 use super::context::{Broker, Context, Facts, Principal};
 use super::quotas::Meters;
 use crate::cluster::NodeContext;
@@ -90,7 +90,7 @@ pub(crate) struct Caller {
     grants: Grants,
     /// Locked only because handlers share the caller; no other task uses it.
     meters: Mutex<Meters>,
-    pub(super) outside_commits: OutsideCommits,
+    pub(super) outside_commits: moves::OfConnection,
 }
 
 /// What was allowed under one image.
@@ -114,7 +114,7 @@ impl Caller {
             subject: OnceLock::new(),
             grants: Grants::default(),
             meters: Mutex::default(),
-            outside_commits: OutsideCommits::default(),
+            outside_commits: moves::OfConnection::default(),
         }
     }
 

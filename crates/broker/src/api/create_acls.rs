@@ -41,7 +41,7 @@ async fn create(context: &Context<'_>, request: &CreateAclsRequest) -> Result<Cr
     Ok(CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() })
 }
 
-fn from_wire(creation: &AclCreation) -> Acl {
+pub(super) fn from_wire(creation: &AclCreation) -> Acl {
     Acl {
         resource_type: AclResourceType::from_wire(creation.resource_type).unwrap_or(AclResourceType::Unknown),
         resource_name: creation.resource_name.clone(),

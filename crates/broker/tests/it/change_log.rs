@@ -61,7 +61,8 @@ fn each_change_is_logged_once_with_its_client_and_without_secrets() {
             resource_type: 2, resource_name: "t1".to_owned(), resource_pattern_type: 3, principal: "User:ann".to_owned(),
             host: "*".to_owned(), operation: 3, permission_type: 3
         };
-        ops.call_newest(&CreateAclsRequest { creations, ..Default::default() }).await.unwrap();
+        let create_acl = CreateAclsRequest { creations, ..Default::default() };
+        ops.call_newest(&create_acl).await.unwrap();
         assert_logged(&log, EVENT, &[r#"resource="Acl:t1""#, "principal=User:ann", &who]);
 
         let topic_names = vec!["t2".to_owned(), "absent".to_owned()];
@@ -73,6 +74,7 @@ fn each_change_is_logged_once_with_its_client_and_without_secrets() {
         assert_logged(&log, EVENT, &[r#"resource="Topic:typo""#, &who]);
 
         // These change nothing.
+        ops.call_newest(&create_acl).await.unwrap();
         ops.call_newest(&set_option(2, "t1", "retention.ms", "5")).await.unwrap();
         ops.call_newest(&set_option(2, "t1", "retention.ms", "soon")).await.unwrap();
         ops.call_newest(&requests::create_topic("t1", 1, &[])).await.unwrap();
@@ -124,6 +126,13 @@ fn a_moved_group_is_logged_and_a_consumer_that_assigns_itself_partitions_stays_q
             assert_logged(&log, EVENT, &[&format!(r#"resource="Group:g" new="orders-0={offset}""#), r#"client_id="tool""#]);
             groups::commit(&mut console, "", -1, offset).await;
             assert_logged(&log, EVENT, &["milena-console"]);
+        }
+
+        for (client_id, lines) in [("mirror", 20), ("milena-admin", 30)] {
+            for offset in 0..30 {
+                groups::commit(&mut cluster.client(1).await.with_client_id(client_id), "", -1, offset).await;
+            }
+            assert_eq!(log.take(EVENT).len(), lines);
         }
 
         for _ in 0..3 {

@@ -22,6 +22,7 @@ pub(crate) struct ChangeLog {
     of_source: Limiter<60, 200>,
     of_node: Limiter<60, 2000>,
     omissions: Limiter<60, 1, 100>,
+    pub(super) outside_commits: super::moves::OfNode,
 }
 
 impl ChangeLog {
@@ -64,7 +65,7 @@ impl ChangeLog {
     }
 }
 
-/// Mirrors and Kubernetes operators set the same options again and again. Two hidden values may differ.
+/// Mirrors and Kubernetes operators set the same options and ACLs again and again. Two hidden values may differ.
 fn is_unchanged(Resource { old, new, .. }: &Resource) -> bool {
     old == new && new.as_object().is_some_and(|members| members.values().all(|value| value != HIDDEN))
 }

@@ -41,11 +41,13 @@ fn acl(name: Option<&str>, principal: Option<&str>, host: Option<&str>, codes: [
 impl Audited for CreateAclsRequest {
     type Response = CreateAclsResponse;
 
-    fn change(&self, _: &Context<'_>) -> Option<Change> {
+    fn change(&self, context: &Context<'_>) -> Option<Change> {
+        let image = context.node.image();
         let resources = self.creations.iter().map(|it| {
             let codes = [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type];
             let (name, new) = acl(Some(&it.resource_name), Some(&it.principal), Some(&it.host), codes);
-            Resource::new("Acl", name).to(new)
+            let exists = image.acls().contains(&crate::api::create_acls::from_wire(it));
+            Resource::new("Acl", name).from(exists.then(|| new.clone()).into()).to(new)
         });
         Some(Change::new("CreateAcls", Activity::Create, resources.collect()))
     }

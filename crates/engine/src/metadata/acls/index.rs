@@ -108,7 +108,7 @@ impl Acls {
         patterns.flat_map(|patterns| patterns.literal.values().chain(patterns.prefixed.values())).map(PatternAcls)
     }
 
-    pub(in crate::metadata) fn contains(&self, acl: &Acl) -> bool {
+    pub fn contains(&self, acl: &Acl) -> bool {
         let pattern = self.pattern(acl.resource_type, acl.pattern_type, &acl.resource_name);
         pattern.is_some_and(|pattern| pattern.of_principal(&acl.principal).any(|known| known == acl))
     }

@@ -47,14 +47,16 @@ pub enum Cause {
     LeaderAsked,
     /// Topics that a consumer or streams group uses came, went or got more partitions.
     TopicsChanged,
-    /// A group turned into a classic one.
+    /// A group turned into a classic one, or a classic group was loaded whose last assignment a live seek had reduced.
     ProtocolChanged,
     /// A classic group was loaded that has more members than are allowed today.
     OverTheLimit,
+    /// A live seek takes partitions away, or gives them back.
+    LiveSeek,
 }
 
 impl Cause {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::MemberJoined,
         Self::MemberLeft,
         Self::SessionOver,
@@ -64,6 +66,7 @@ impl Cause {
         Self::TopicsChanged,
         Self::ProtocolChanged,
         Self::OverTheLimit,
+        Self::LiveSeek,
     ];
 
     /// As metrics show it.
@@ -78,6 +81,7 @@ impl Cause {
             Self::TopicsChanged => "topics_changed",
             Self::ProtocolChanged => "protocol_changed",
             Self::OverTheLimit => "over_the_limit",
+            Self::LiveSeek => "live_seek",
         }
     }
 }

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::cause::{Cause, TriggeringMember};
+use super::cause::Cause;
 use super::records::{Record, StoredGroup, StoredMember};
 use super::subscription;
 use super::timers::{Armed, Timer};
@@ -22,6 +22,7 @@ use super::turn::Turn;
 use super::{InstanceId, MemberId, Reply, TopicName};
 use crate::types::{Now, Timestamp};
 use member::{Member, MembershipError, Protocol, Supporters};
+use withhold::Withholding;
 
 /// How soon a rebalance that nobody joined looks again. A client may say 0 ms, and a shard that arms what is due at once never ends.
 const LEAST_JOIN_WAIT: Duration = Duration::from_secs(1);
@@ -33,6 +34,7 @@ pub(super) mod member;
 pub(super) mod sync;
 #[cfg(test)]
 mod tests;
+mod withhold;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
@@ -78,6 +80,9 @@ pub(super) struct ClassicGroup {
     sync_timer: Armed,
     /// What is left of the initial wait.
     initial: InitialDelay,
+    withholding: Option<Withholding>,
+    /// Whether a live seek has removed partitions from the last assignment.
+    is_partly_assigned: bool,
 }
 
 /// The first rebalance of an Empty group waits one delay, and another one as long as members keep coming, up to the rebalance timeout.
@@ -112,6 +117,8 @@ impl ClassicGroup {
             join_timer: None,
             sync_timer: None,
             initial: InitialDelay::default(),
+            withholding: None,
+            is_partly_assigned: false,
         };
         if let Some(stored) = stored {
             group.restore(stored);
@@ -194,7 +201,7 @@ impl ClassicGroup {
     }
 
     fn all_joined(&self) -> bool {
-        self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some())
+        self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some()) && !self.awaits_offsets()
     }
 
     /// Starts a rebalance, or goes on with the one under way if this was what it waited for.
@@ -211,14 +218,9 @@ impl ClassicGroup {
 
     /// Call it while the member is still in the group.
     fn note_trigger(&self, turn: &mut Turn<'_>, cause: Cause, id: &MemberId) {
-        let Some(member) = self.members.get(id) else { return };
-        let member = TriggeringMember {
-            id: id.clone(),
-            instance: member.instance.clone(),
-            client_id: member.client_id.clone(),
-            client_host: member.client_host.clone(),
-        };
-        turn.triggered_by(cause, member);
+        if let Some(member) = self.members.get(id) {
+            turn.triggered_by(cause, member.identity());
+        }
     }
 
     fn prepare_rebalance(&mut self, turn: &mut Turn<'_>, cause: Cause) {
@@ -386,7 +388,8 @@ impl ClassicGroup {
             protocol_type: self.protocol_type.clone(),
             generation: self.generation,
             protocol: self.protocol.clone(),
-            leader: self.leader.clone(),
+            // Without a leader, the group rebalances when it is loaded (L2).
+            leader: self.leader.clone().filter(|_| !self.is_partly_assigned),
             changed_at: self.changed_at,
             members: self.members.values().map(|member| self.to_stored_member(member)).collect(),
         }
@@ -450,6 +453,7 @@ impl ClassicGroup {
         }
         turn.timers.disarm(&mut self.join_timer, Timer::Join(turn.id.clone()));
         turn.timers.disarm(&mut self.sync_timer, Timer::Sync(turn.id.clone()));
+        self.drop_hold(turn);
         self.state = State::Dead;
     }
 

@@ -15,7 +15,7 @@
 //! - C3: the instances are exactly those of the static members.
 //!
 //! Not here: the wire (the API files), how partitions are dealt out (`assign`).
-//! Reading order: `member`, this file, `draft`, `heartbeat`, `reconcile`, `target`, `regex`, `leave`, `classic_member`, `migrate`, `sessions`.
+//! Reading order: `member`, this file, `draft`, `heartbeat`, `reconcile`, `target`, `regex`, `leave`, `classic_member`, `migrate`, `sessions`, `withhold`.
 //!
 //! Source: KIP-848, 1082, 1251, 1263; semantics rules 50, 107-113; observed 18-21; records of a Kafka 4.3.1.
 
@@ -32,12 +32,14 @@ pub(super) mod sessions;
 mod target;
 #[cfg(test)]
 pub(super) mod tests;
+mod withhold;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
+use super::cause::TriggeringMember;
 use super::records::consumer::partition_metadata_key;
 use super::records::{ConsumerFact, GroupEpoch, Record, TargetEpoch};
 use super::turn::Turn;
@@ -184,6 +186,16 @@ impl ConsumerGroup {
 
     pub(super) fn member(&self, id: &MemberId) -> Option<&Arc<Member>> {
         self.members.get(id)
+    }
+
+    fn identity(&self, id: &MemberId) -> Option<TriggeringMember> {
+        let profile = &self.member(id)?.profile;
+        Some(TriggeringMember {
+            id: id.clone(),
+            instance: profile.instance.clone(),
+            client_id: profile.client_id.clone(),
+            client_host: profile.client_host.clone(),
+        })
     }
 
     pub(super) fn by_instance(&self, instance: &InstanceId) -> Option<&MemberId> {

@@ -16,7 +16,7 @@
 //! - G6: a heartbeat makes no record.
 //! - G7: a group without members and without a wait arms no timer but the shard's own: for retention, and for deletions that are under way.
 //!
-//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `streams` and its folder, `offsets`, `delete`, `describe`, `watch`, `start_over`, `timers`.
+//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `streams` and its folder, `offsets`, `seek`, `hold`, `delete`, `describe`, `watch`, `start_over`, `timers`.
 //!
 //! Source: KIP-848 and, of classic groups, KIP-62, 134, 211, 345, 394, 429, 559, 814; semantics rules 45-56, 104-106, 114.
 
@@ -25,12 +25,14 @@ mod classic;
 mod consumer;
 mod delete;
 mod describe;
+mod hold;
 mod names;
 mod offsets;
 mod options;
 pub mod records;
 mod rename;
 mod request;
+mod seek;
 mod shard;
 pub mod share;
 mod start_over;
@@ -70,5 +72,6 @@ pub use request::{
     CommitOffsets, CommitPartition, ConsumerHeartbeat, DeleteGroup, DeleteOffsets, DroppedTopic, Heartbeat, Join, Leave, Leaver, Reply,
     Request, Sync,
 };
+pub use seek::{Seek, SeekAction, SeekError, SeekPartition, SeekStatus};
 pub use shard::{Decision, GroupShard};
 pub use watch::{Committed, Liveness, Watched};

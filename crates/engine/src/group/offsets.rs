@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::classic::member::MembershipError;
 use super::classic::{ClassicGroup, State};
@@ -294,11 +295,10 @@ impl GroupShard {
             if let Some(member) = member {
                 sound().try_for_each(|partition| holds(&member, ask.generation, partition))?;
             }
-            if let Some(offsets) = self.offsets_of(&ask.group).filter(|_| by == Committer::Consumer && self.is_dropping_topics()) {
-                let displaced = |it: &CommitPartition| offsets.displaced(&self.image, &ask.group, (&it.topic, it.topic_id), it.partition);
-                decision.records.extend(sound().filter_map(displaced));
+            if by == Committer::Consumer && self.is_dropping_topics() {
+                decision.records.extend(sound().filter_map(|partition| self.displaced_by(&ask.group, partition)));
             }
-            decision.records.extend(sound().map(|partition| offset_record(now, &ask, partition)));
+            decision.records.extend(sound().map(|partition| offset_record(now, &ask.group, ask.retention, partition)));
             Ok(results)
         });
         decision.replies.push((waiter, Reply::CommitOffsets(reply)));
@@ -313,11 +313,31 @@ impl GroupShard {
             let own = self.fetch_offset(&ask.group, (&partition.topic, partition.topic_id), partition.partition, Stability::Required);
             let result = self.may_commit_partition(partition);
             if result.is_ok() && own.is_ok_and(|own| own.map(|own| own.offset) == *expected) {
-                decision.records.push(offset_record(now, ask, partition));
+                decision.records.push(offset_record(now, &ask.group, ask.retention, partition));
             }
             results.push(result);
         }
         decision.replies.push((ask.waiter, Reply::CommitOffsets(Ok(results))));
+    }
+
+    /// Records all of `partitions` or none, whoever is in the group.
+    pub(super) fn replace_offsets(
+        &self,
+        now: Now,
+        group: &GroupId,
+        partitions: &[CommitPartition],
+        decision: &mut Decision,
+    ) -> Result<(), CommitPartitionError> {
+        partitions.iter().try_for_each(|partition| self.may_commit_partition(partition))?;
+        decision.records.extend(partitions.iter().filter_map(|partition| self.displaced_by(group, partition)));
+        decision.records.extend(partitions.iter().map(|partition| offset_record(now, group, None, partition)));
+        Ok(())
+    }
+
+    /// See [`Offsets::displaced`].
+    fn displaced_by(&self, group: &GroupId, new: &CommitPartition) -> Option<Record> {
+        let offsets = self.offsets_of(group).filter(|_| self.is_dropping_topics())?;
+        offsets.displaced(&self.image, group, (&new.topic, new.topic_id), new.partition)
     }
 
     /// What refuses one partition alone.
@@ -462,16 +482,16 @@ fn holds(member: &Member, asked: i32, partition: &CommitPartition) -> Result<(),
     }
 }
 
-fn offset_record(now: Now, ask: &CommitOffsets, partition: &CommitPartition) -> Record {
+fn offset_record(now: Now, group: &GroupId, retention: Option<Duration>, partition: &CommitPartition) -> Record {
     let value = CommittedOffset {
         offset: partition.offset,
         leader_epoch: partition.leader_epoch,
         metadata: partition.metadata.clone().unwrap_or_default(),
         committed_at: now.wall,
-        expires_at: ask.retention.map(|retention| now.wall.plus(retention)),
+        expires_at: retention.map(|retention| now.wall.plus(retention)),
         topic_id: partition.topic_id,
     };
-    Record::Offset { group: ask.group.clone(), topic: partition.topic.clone(), partition: partition.partition, value: Some(value) }
+    Record::Offset { group: group.clone(), topic: partition.topic.clone(), partition: partition.partition, value: Some(value) }
 }
 
 impl Group {

@@ -23,6 +23,7 @@ pub enum Request {
     CommitOffsets(CommitOffsets),
     /// A cluster link's commit to a group that may have members. A partition is skipped unless it still has the offset given for it.
     ImportOffsets(CommitOffsets, Vec<Option<crate::types::Offset>>),
+    Seek(super::Seek),
     DeleteOffsets(DeleteOffsets),
     DeleteGroup(DeleteGroup),
     /// Topics that exist no more: what groups have committed for them goes too. Nobody waits for it.
@@ -197,6 +198,7 @@ pub enum Reply {
     Leave(Result<Vec<Left>, LeaveError>),
     ConsumerHeartbeat(Result<Beat, ConsumerHeartbeatError>),
     CommitOffsets(Result<Vec<Result<(), CommitPartitionError>>, CommitError>),
+    Seek(Result<super::SeekStatus, super::SeekError>),
     DeleteOffsets(Result<Vec<Result<(), DeletePartitionError>>, DeleteOffsetsError>),
     DeleteGroup(Result<(), DeleteGroupError>),
     Share(Result<super::share::ShareReply, super::share::ShareGroupError>),

@@ -259,6 +259,7 @@ impl GroupShard {
             Request::ConsumerHeartbeatAs(ask, subject) => self.consumer_heartbeat(now, &ask, Some(subject), &mut decision),
             Request::CommitOffsets(ask) => self.commit_offsets(now, ask, Committer::Consumer, &mut decision),
             Request::ImportOffsets(ask, expected) => self.import_offsets(now, &ask, &expected, &mut decision),
+            Request::Seek(ask) => self.seek(now, ask, &mut decision),
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
@@ -301,6 +302,7 @@ impl GroupShard {
                 Timer::ShareSession(group, member) => self.on_share_session(now, &group, &member, &mut decision),
                 Timer::StreamsSession(group, member) => self.on_streams_session(now, &group, &member, &mut decision),
                 Timer::StreamsRevocation(group, member) => self.on_streams_revocation(now, &group, &member, &mut decision),
+                Timer::Seek(group) => self.on_seek_lease(now, &group, &mut decision),
                 Timer::Retention => {
                     self.retention = None;
                     self.expire_offsets(now, &mut decision);

@@ -8,7 +8,7 @@ use milena_protocol::{Budget, Cursor};
 use super::TopicName;
 
 /// About a million topics and partitions. The metadata is an opaque field of JoinGroup, so the request's own budget does not cover it.
-const BUDGET: Budget = Budget::new(1 << 30);
+pub(super) const BUDGET: Budget = Budget::new(1 << 30);
 
 /// None where it cannot be read. A version that is not known yet is read as the latest that is: they only add at the end.
 pub(super) fn decode(metadata: &[u8]) -> Option<ConsumerProtocolSubscription> {

@@ -34,6 +34,8 @@ pub(super) enum Timer {
     Deletions,
     /// A member of a share group has sent no heartbeat for its session timeout.
     ShareSession(GroupId, MemberId),
+    /// The caller of a live seek has stopped polling.
+    Seek(GroupId),
 }
 
 #[derive(Debug, Clone, Default)]

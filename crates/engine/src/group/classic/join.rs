@@ -224,6 +224,7 @@ impl ClassicGroup {
         if let Some(before) = member.joining.replace(ask.waiter) {
             turn.reply(before, Reply::Join(Err(JoinError::Superseded)));
         }
+        self.note_rejoin(id);
         self.rebalance(turn, cause, id);
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::group::cause::TriggeringMember;
 use crate::group::records::StoredMember;
 use crate::group::timers::{Session, Timer};
 use crate::group::turn::Turn;
@@ -113,6 +114,15 @@ impl Member {
             syncing: None,
             is_new: false,
             session: Session::default(),
+        }
+    }
+
+    pub(super) fn identity(&self) -> TriggeringMember {
+        TriggeringMember {
+            id: self.id.clone(),
+            instance: self.instance.clone(),
+            client_id: self.client_id.clone(),
+            client_host: self.client_host.clone(),
         }
     }
 

@@ -83,6 +83,7 @@ impl ClassicGroup {
 
     /// Who is not in the leader's list is assigned nothing; who is in it and no member is ignored.
     fn assign(&mut self, turn: &mut Turn<'_>, mut shares: BTreeMap<MemberId, Bytes>) {
+        self.remove_withheld(turn, &mut shares);
         for member in self.members.values_mut() {
             member.assignment = shares.remove(&member.id).unwrap_or_default();
         }

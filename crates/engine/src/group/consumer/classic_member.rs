@@ -200,7 +200,8 @@ impl Draft<'_, '_> {
             Reconciliation::Stable => false,
         };
         // Where all members speak the classic protocol, a target is computed only when one of them joins.
-        if current.epoch < self.group.target.epoch || has_news || self.must_assign() {
+        if current.epoch < self.group.target.epoch || has_news || current.keeps_withheld(self.sessions.hold.as_ref()) || self.must_assign()
+        {
             self.sessions.must_join(self.turn, &ask.member, &member);
             return Err(HeartbeatError::RebalanceInProgress);
         }
@@ -210,7 +211,9 @@ impl Draft<'_, '_> {
     fn waits_for_others(&self, id: &MemberId, current: &Current) -> bool {
         let Some(target) = self.group.target_of(id) else { return false };
         let mut wanted = target.iter().flat_map(|(topic, partitions)| partitions.iter().map(move |partition| (*topic, *partition)));
-        wanted.any(|(topic, partition)| current.since(topic, partition).is_none() && self.group.owner(topic, partition).is_some())
+        let is_withheld = |topic, partition| self.sessions.hold.as_ref().is_some_and(|hold| hold.has(topic, partition));
+        let is_taken = |topic, partition| self.group.owner(topic, partition).is_some() || is_withheld(topic, partition);
+        wanted.any(|(topic, partition)| current.since(topic, partition).is_none() && is_taken(topic, partition))
     }
 
     fn hear_classic(&mut self, id: &MemberId, member: &Member) {

@@ -264,12 +264,14 @@ impl Draft<'_, '_> {
     /// One step of the member towards its target.
     pub(super) fn reconcile(&mut self, id: &MemberId, subscription_changed: bool, owned: Option<&Assignment>) {
         let Some(member) = self.group.member(id).map(Arc::clone) else { return };
-        if !subscription_changed && member.current.is_reconciled_to(self.group.target.epoch) {
+        let hold = self.sessions.hold.as_ref();
+        if !subscription_changed && member.current.is_reconciled_to(self.group.target.epoch) && !member.current.keeps_withheld(hold) {
             return;
         }
         let target = self.group.target_of(id).map(Arc::clone).unwrap_or_default();
         let subscribed = target::ids(self.image, &self.group.subscription(&member));
-        let step = Step { group: &self.group, member: &member, target: &target, subscribed: &subscribed, subscription_changed, owned };
+        let step =
+            Step { group: &self.group, member: &member, target: &target, subscribed: &subscribed, subscription_changed, owned, hold };
         let next = step.next();
         if next == member.current {
             return;

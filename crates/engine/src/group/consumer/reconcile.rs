@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::ConsumerGroup;
 use super::member::{Assigned, Assignment, Current, Member, Reconciliation};
+use crate::group::hold::Hold;
 use crate::types::{PartitionIndex, TopicId};
 
 /// What a member's next step depends on.
@@ -16,13 +17,16 @@ pub(super) struct Step<'a> {
     pub(super) subscription_changed: bool,
     /// What the member says it owns; None: nothing new since it last said.
     pub(super) owned: Option<&'a Assignment>,
+    pub(super) hold: Option<&'a Hold>,
 }
 
 impl Step<'_> {
     pub(super) fn next(&self) -> Current {
         let current = &self.member.current;
         match current.state {
-            Reconciliation::Stable if current.epoch != self.group.target.epoch => self.towards_target(),
+            Reconciliation::Stable if current.epoch != self.group.target.epoch || current.keeps_withheld(self.hold) => {
+                self.towards_target()
+            }
             Reconciliation::Stable => self.without_unsubscribed(),
             Reconciliation::Unrevoked if self.owns_any(&current.pending_revocation) => self.without_unsubscribed(),
             // All given up; a newer target may want more.
@@ -48,7 +52,7 @@ impl Step<'_> {
         for (topic, partitions) in &current.assigned {
             let target = self.target_of(*topic);
             for (partition, since) in partitions {
-                let stays = target.is_some_and(|target| target.contains(partition));
+                let stays = target.is_some_and(|target| target.contains(partition)) && !self.is_withheld(*topic, *partition);
                 let to = if stays { &mut kept } else { &mut revoked };
                 to.entry(*topic).or_default().insert(*partition, *since);
             }
@@ -77,7 +81,11 @@ impl Step<'_> {
     /// What the member itself has just given up is recorded as its own until this step is; a new target may want it back there.
     fn is_free(&self, topic: TopicId, partition: PartitionIndex) -> bool {
         let given_up = self.member.current.pending_revocation.get(&topic).is_some_and(|given_up| given_up.contains_key(&partition));
-        given_up || self.group.owner(topic, partition).is_none()
+        (given_up || self.group.owner(topic, partition).is_none()) && !self.is_withheld(topic, partition)
+    }
+
+    fn is_withheld(&self, topic: TopicId, partition: PartitionIndex) -> bool {
+        self.hold.is_some_and(|hold| hold.has(topic, partition))
     }
 
     /// A topic that the member no longer reads is given up at once, whatever the target says until the next one.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::ConsumerGroup;
 use super::member::{Member, Reconciliation};
 use crate::group::MemberId;
+use crate::group::hold::Hold;
 use crate::group::timers::{Armed, Session, Timer};
 use crate::group::turn::Turn;
 use crate::types::{Monotonic, Offset};
@@ -20,6 +21,8 @@ pub(in crate::group) struct Sessions {
     /// When regular expressions were last resolved, and by which image; one that stood for the same as before is not recorded again.
     pub(super) resolved_at: Option<Monotonic>,
     pub(super) resolved_with: Offset,
+    /// The partitions that a live seek withholds.
+    pub(in crate::group) hold: Option<Hold>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -98,6 +101,9 @@ impl Sessions {
     pub(in crate::group) fn forget_all(&mut self, turn: &mut Turn<'_>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.forget(turn, &id);
+        }
+        if let Some(hold) = self.hold.take() {
+            hold.end(turn);
         }
         // What was found when topics were last looked at may not have been recorded: they are looked at again.
         *self = Self::default();

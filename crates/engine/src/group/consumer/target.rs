@@ -6,7 +6,7 @@ use twox_hash::XxHash3_64;
 
 use super::Draft;
 use super::assign::{self, Spec, Subscriber};
-use crate::group::cause::{Cause, TriggeringMember};
+use crate::group::cause::Cause;
 use crate::group::records::{ConsumerFact, GroupEpoch, TargetEpoch};
 use crate::group::{MemberId, TopicName};
 use crate::metadata::{Image, Topic};
@@ -33,14 +33,9 @@ impl Draft<'_, '_> {
 
     /// Call it while the member is in the group.
     pub(in crate::group) fn note_trigger(&mut self, cause: Cause, id: &MemberId) {
-        let Some(profile) = self.group.member(id).map(|member| &member.profile) else { return };
-        let member = TriggeringMember {
-            id: id.clone(),
-            instance: profile.instance.clone(),
-            client_id: profile.client_id.clone(),
-            client_host: profile.client_host.clone(),
-        };
-        self.turn.triggered_by(cause, member);
+        if let Some(member) = self.group.identity(id) {
+            self.turn.triggered_by(cause, member);
+        }
     }
 
     /// Whether the target of the group's epoch is yet to be computed, and the last one older than the interval (KIP-1263).

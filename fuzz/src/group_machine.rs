@@ -1,5 +1,5 @@
 //! The group machine, driven by a script: a few members of either protocol that join, sync, beat, leave, commit; time that passes; crashes;
-//! decisions that cannot be recorded.
+//! live seeks; decisions that cannot be recorded.
 //!
 //! Promised: the machine's own invariants after every event; a waiter is answered once, and all are answered once time has passed
 //! (G1); a generation only rises (G3); what is recorded, replayed into an empty machine, describes the same groups and offsets.
@@ -12,7 +12,8 @@ use bytes::Bytes;
 use milena_engine::group::records::{ConsumerFact, Record, Written};
 use milena_engine::group::{
     Assignment, CommitOffsets, CommitPartition, ConsumerHeartbeat, Decision, DeleteGroup, DeleteOffsets, DroppedTopic, GroupId, GroupShard,
-    Heartbeat, InstanceId, Join, JoinError, Leave, Leaver, MemberId, Options, Protocol, Reply, Request, Stability, State, Sync, TopicName,
+    Heartbeat, InstanceId, Join, JoinError, Leave, Leaver, MemberId, Options, Protocol, Reply, Request, Seek, SeekAction, SeekPartition,
+    Stability, State, Sync, TopicName,
 };
 use milena_engine::metadata::{DirectoryId, Image, PartitionRegistration, Record as Fact};
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
@@ -102,6 +103,7 @@ impl World {
                 group,
             }),
             5 => self.leave(group, choices),
+            7 if choices.flag() => self.seek(group, choices),
             6 | 7 => self.commit(group, choices),
             8 => self.delete(group, choices),
             12..=15 => self.consumer_heartbeat(group, choices),
@@ -166,6 +168,21 @@ impl World {
             .map(|_| Leaver { member: choices.flag().then(|| self.member(choices)), instance: instance(choices) })
             .collect();
         Request::Leave(Leave { waiter: self.waiter("leave", &group), members, group })
+    }
+
+    fn seek(&mut self, group: GroupId, choices: &mut Choices<'_>) -> Request {
+        let held = SeekPartition { topic: "t".into(), topic_id: TopicId([1; 16]), partition: PartitionIndex(i32::from(choices.below(2))) };
+        let action = match choices.below(5) {
+            0 | 1 => SeekAction::Begin(vec![held]),
+            2 => SeekAction::Poll,
+            3 => SeekAction::End,
+            _ => {
+                let SeekPartition { topic, topic_id, partition } = held;
+                let new = CommitPartition { topic, topic_id, partition, offset: Offset(1), leader_epoch: LeaderEpoch(-1), metadata: None };
+                SeekAction::Store(vec![(new, None)])
+            }
+        };
+        Request::Seek(Seek { waiter: self.waiter("seek", &group), id: u64::from(choices.below(2)), action, group })
     }
 
     fn commit(&mut self, group: GroupId, choices: &mut Choices<'_>) -> Request {
@@ -384,6 +401,7 @@ fn kind(reply: &Reply) -> &'static str {
         Reply::Share(_) => "share",
         Reply::ConsumerHeartbeat(_) => "consumer heartbeat",
         Reply::CommitOffsets(_) => "commit",
+        Reply::Seek(_) => "seek",
         Reply::DeleteOffsets(_) => "delete offsets",
         Reply::DeleteGroup(_) => "delete group",
         Reply::StreamsHeartbeat(_) => "streams heartbeat",

@@ -247,7 +247,11 @@ def timed(start: Callable[[], None], is_done: Callable[[], bool]) -> str:
 
 
 def measure(name: str, program: Program, rows: list[Row], arguments: argparse.Namespace) -> dict[str, Result]:
-    results = {}
+    return dict(zip((row.text for row in rows), run_rows(name, program, rows, arguments), strict=True))
+
+
+def run_rows(name: str, program: Program, rows: list[Row], arguments: argparse.Namespace) -> list[Result]:
+    results = []
     with contextlib.ExitStack() as stack:
         site = Site(stack, program, arguments)
         site.clients.create_topic("live", PARTITIONS, arguments.nodes)
@@ -259,6 +263,6 @@ def measure(name: str, program: Program, rows: list[Row], arguments: argparse.Na
         if not isinstance(program, Milena):
             site.client("librdkafka", "light").run("steady", "live", arguments.warm_up, site.light_rate)
         for row in rows:
-            results[row.text] = site.run(row)
-            print(f"| {name} | `{row.text}` | {results[row.text]} |")
+            results.append(site.run(row))
+            print(f"| {name} | `{row.text}` | {results[-1]} |")
     return results

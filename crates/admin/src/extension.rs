@@ -1,4 +1,4 @@
-//! Milena's requests that any user may send: those about deleted topics and records, clients and rebalances, and the audit events of other services.
+//! Milena's requests that any user may send: those about deleted topics and records, clients, rebalances and live seeks, and the audit events of other services.
 //!
 //! They travel as JSON in a tagged field of an empty CreateTopics request, and the broker uses the same types.
 
@@ -13,6 +13,7 @@ use crate::audit::Submission;
 use crate::clients::BrokerClients;
 use crate::deleted::DeletedTopics;
 use crate::link::origin::Origin;
+use crate::live_seek::wire::{SeekRequest, SeekStatus};
 use crate::rebalances::Rebalance;
 use crate::removed::{HeldRecords, Page, Piece};
 
@@ -52,6 +53,8 @@ pub enum Request {
     DescribeAccess,
     /// Asks whether a cluster link has created the topic. Needs Describe on the topic.
     DescribeOrigin { topic_id: [u8; 16] },
+    /// One step of a live seek, for the group's coordinator. Needs Read on the group and on each topic.
+    Seek(SeekRequest),
 }
 
 /// The broker's response to a [`Request`].
@@ -77,6 +80,7 @@ pub enum Response {
     Rebalances(Vec<Rebalance>),
     Origin(Origin),
     Access(Access),
+    Seek(SeekStatus),
 }
 
 /// Why a request has no result.

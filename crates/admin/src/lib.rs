@@ -8,7 +8,7 @@
 //! - A3: the headers of a dead letter are untrusted. A replay reads and writes only topics that its caller has allowed.
 //!
 //! Reading order: `partitions` and `reader`; then `offset_reset`, `dead_letters`, `lag`, `link`, `storage` and `throttle`, which are independent;
-//! then `health`. `records` decodes record contents, and `units` the durations and sizes in options.
+//! then `live_seek`, `stall` and `health`. `records` decodes record contents, and `units` the durations and sizes in options.
 
 pub mod access;
 pub mod audit;
@@ -21,12 +21,14 @@ pub mod health;
 pub mod lag;
 pub mod link;
 pub mod listing;
+pub mod live_seek;
 pub mod offset_reset;
 pub mod partitions;
 pub mod reader;
 pub mod rebalances;
 pub mod records;
 pub mod removed;
+pub mod stall;
 pub mod storage;
 pub mod throttle;
 pub mod units;

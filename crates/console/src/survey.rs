@@ -20,6 +20,8 @@ const MAX_LISTED_PARTITIONS: usize = 50;
 pub(crate) struct Survey {
     pub(crate) time_ms: i64,
     pub(crate) topics: BTreeMap<String, TopicUsage>,
+    /// For each topic, by partition: the bytes of the largest replica that was measured.
+    partition_sizes: BTreeMap<String, Vec<Option<i64>>>,
     pub(crate) brokers: BTreeMap<i32, BrokerUsage>,
     pub(crate) partitions: PartitionCounts,
 }
@@ -116,6 +118,10 @@ impl Survey {
         Throughput { time: self.time_ms, records: Some(records), bytes: has_sizes.then_some(bytes) }
     }
 
+    pub(crate) fn partition_size(&self, topic: &str, index: i32) -> Option<i64> {
+        *self.partition_sizes.get(topic)?.get(usize::try_from(index).ok()?)?
+    }
+
     fn measured_brokers(&self) -> Vec<i32> {
         self.brokers.iter().filter(|(_, usage)| usage.size.is_some()).map(|(id, _)| *id).collect()
     }
@@ -134,6 +140,7 @@ impl Survey {
         }
         let unmeasured_replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).sum();
         let usage = TopicUsage { internal, end: sum(&topic, ends), size: None, unmeasured_replicas, rate: None };
+        self.partition_sizes.insert(topic.name.clone(), vec![None; topic.partitions.len()]);
         self.topics.insert(topic.name, usage);
     }
 
@@ -145,6 +152,10 @@ impl Survey {
             if let Some(topic) = self.topics.get_mut(replica.partition.topic()) {
                 *topic.size.get_or_insert(0) += replica.size;
                 topic.unmeasured_replicas = topic.unmeasured_replicas.saturating_sub(1);
+            }
+            let sizes = self.partition_sizes.get_mut(replica.partition.topic());
+            if let Some(size) = sizes.and_then(|sizes| sizes.get_mut(usize::try_from(replica.partition.partition()).ok()?)) {
+                *size = (*size).max(Some(replica.size));
             }
         }
     }

@@ -133,6 +133,7 @@ const TOPIC_REQUESTS: &[Request] = &[
         "None; Describe on the cluster adds the super users and the logins of the nodes",
     ),
     request("describe_origin", "Says whether a cluster link has created a topic, and how that link has ended", "Describe on the topic"),
+    request("seek", "Withholds partitions from a group's members, and replaces their offsets", "Read on the group and on each topic"),
 ];
 
 const STORAGE_REQUESTS: &[Request] = &[

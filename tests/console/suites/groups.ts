@@ -72,7 +72,7 @@ export function groups(): void {
     await inspect("group-upper-bound");
   });
 
-  it("names a rebalance, keeps markup in IDs as text, and refuses a reset", async () => {
+  it("names a rebalance, and keeps markup in IDs as text", async () => {
     const cluster = await Cluster.get();
     const id = `${MARKUP}/../?#%`;
     const consume = "consume --topic invoices --from-beginning --command-property session.timeout.ms=300000 --command-property";
@@ -84,10 +84,6 @@ export function groups(): void {
     await follow(id);
     await follow("Members");
     await see(MARKUP, rows("Members"));
-    await act("Reset offsets", {}, "Preview");
-    await expectRows("Preview", 1);
-    assert(await dialog().getByRole("button", { name: "Reset offsets" }).isDisabled());
-    await click("Cancel");
     first.child.kill("SIGSTOP");
     const second = cluster.background(consume, "client.id=second", "--group", id);
     await see("Stalled: rebalancing");
@@ -108,6 +104,59 @@ export function groups(): void {
     await click("Skip");
     await see("Skipped offset 1 of refunds-0");
     await cluster.expectOutput("consumer-groups --describe --group refunder", /refunds\s+0\s+2\s/);
+  });
+
+  it("skips a record of a running group, and rewinds it after a preview", async (test) => {
+    const cluster = await Cluster.get();
+    await cluster.createTopic("claims");
+    await cluster.tool("produce claims", [], "good\npoison\nlater\n");
+    await cluster.tool("group seek adjuster --to 1 --topics claims:0");
+    const member = cluster.background("consume claims --group adjuster -X enable.auto.commit=false -X", `client.id=${MARKUP}`);
+    test.after(() => member.kill());
+    await member.printed(/(poison\nlater)/);
+    await page.goto(`${cluster.url}/groups/adjuster`);
+    await click("Skip this record of claims-0");
+    await see("poison", dialog());
+    await see("pauses all partitions", dialog());
+    await inspect("group-skip-live");
+    await click("Skip");
+    await expectRows("Result", [/^claims-0\s+Moved\s+1\s+2\s+<img.* on 127\.0\.0\.1/s]);
+    await inspect("group-skipped-live");
+    await click("Done");
+    await member.printed(/(later\nlater)/);
+
+    await act("Reset offsets", {}, "Preview");
+    await expectRows("Preview", [/2\s+0\s+Rereads 2/]);
+    await inspect("group-reset-live");
+    await fill({ "Replace the current offsets with these": true });
+    member.child.kill("SIGSTOP");
+    await click("Reset offsets");
+    await see("Waiting for the members", dialog());
+    await inspect("group-reset-waiting");
+    await cluster.expectOutput("group describe adjuster --state", /PreparingRebalance/);
+    await click("Cancel");
+    await see("Nothing was moved");
+    member.child.kill("SIGCONT");
+    await cluster.expectOutput("group describe adjuster --state", /Stable/);
+
+    await act("Reset offsets", {}, "Preview");
+    await fill({ "Replace the current offsets with these": true });
+    await click("Reset offsets");
+    await expectRows("Result", [/Moved\s+2\s+0\s/]);
+    await member.printed(/(good\npoison\nlater)/);
+  });
+
+  it("refuses to move a running share group", async (test) => {
+    const cluster = await Cluster.get();
+    await cluster.tool("share-groups reset-offsets sorters --topic claims --to-earliest --execute");
+    const worker = cluster.background("share-consume --topic claims --group sorters");
+    test.after(() => worker.kill());
+    await worker.printed(/(later)/);
+    await page.goto(`${cluster.url}/groups/sorters`);
+    await act("Reset offsets", {}, "Preview");
+    await see("it is a share group; stop its workers", dialog());
+    await expectRows("Preview", 1);
+    assert(await dialog().getByRole("button", { name: "Reset offsets" }).isDisabled());
   });
 
   it("names the open transaction that blocks a group", async () => {

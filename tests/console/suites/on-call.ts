@@ -18,6 +18,15 @@ export function onCall(): void {
     await page.goto(`${cluster.url}/topics/parcels/clients`);
     await expectRows("Clients", 2);
     await inspect("topic-clients");
+    for (const [order, first, second] of [
+      ["Sort by client ID", /^parcel-<img/, /^parcel-courier/],
+      ["Most bytes out first", /^parcel-courier/, /^parcel-<img/],
+    ] as const) {
+      await page.getByLabel("Order").selectOption({ label: order });
+      await expectRows("Clients", [first, second]);
+    }
+    await follow("Partitions");
+    await expectRows("Partitions", [/\s0\s+100\s+[1-9][\d.]* K?i?B\s/]);
     await page.goto(`${cluster.url}/clients?q=parcel-courier`);
     await expectRows("Clients", [/^parcel-courier.*–\s+parcels$/s]);
     await page.goto(`${cluster.url}/clients`);

@@ -42,6 +42,16 @@ pub async fn backlogs(admin: &Admin, places: &[Place], limit: Duration) -> BTree
     by_leader.into_values().flatten().filter_map(|(place, search)| Some((place, search.backlog()?))).collect_by_insert()
 }
 
+/// Whether a group would receive a record from `offsets`. `None` if that is unknown. It needs Read on the topic.
+pub(crate) async fn has_record(admin: &Admin, partition: &TopicPartition, offsets: std::ops::Range<i64>) -> Option<bool> {
+    let (leader, mut searches) = plan(admin, &[(partition.clone(), offsets.start)]).await.ok()?.pop_first()?;
+    let start = searches.pop()?.1.position();
+    let mut search = Search::new(start, start..offsets.end);
+    let fetch = |request| async { admin.fetch_once(leader, request, FETCH_VERSION).await.ok() };
+    fetch_until_decided(vec![(partition, &mut search)], fetch).await;
+    Some(search.backlog()? != Backlog::Empty)
+}
+
 /// Leaves out the places whose leader or ends are unknown.
 async fn plan(admin: &Admin, places: &[Place]) -> milena_client::Result<BTreeMap<i32, Vec<(Place, Search)>>> {
     let mut names: Vec<String> = places.iter().map(|(partition, _)| partition.topic().to_owned()).collect();

@@ -81,6 +81,7 @@ mod list_groups;
 pub mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
+mod live_seek;
 mod metadata;
 pub(crate) mod offset_commit;
 mod offset_delete;

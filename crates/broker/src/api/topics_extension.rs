@@ -1,5 +1,5 @@
-//! Milena's requests in a tagged field of CreateTopics (`milena_admin::extension`): held topics and records, clients and rebalances, and the audit events of
-//! other services.
+//! Milena's requests in a tagged field of CreateTopics (`milena_admin::extension`): held topics and records, clients, rebalances, live
+//! seeks, and the audit events of other services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::access::{Operation, Resource};
 use super::context::Context;
-use super::{client_listing, link_extension, removed_records};
+use super::{client_listing, link_extension, live_seek, removed_records};
 use crate::audit::event::Actor;
 use crate::audit::sampler::{Happening, Sample};
 use crate::audit::{self, Begun};
@@ -45,6 +45,7 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Vec<u8> {
         Some(Request::ListRebalances { group }) => client_listing::rebalances(context, &group).map(Response::Rebalances),
         Some(Request::DescribeOrigin { topic_id }) => link_extension::origin(context, TopicId(topic_id)).map(Response::Origin),
         Some(Request::DescribeAccess) => Ok(Response::Access(super::access::report::describe(context))),
+        Some(Request::Seek(request)) => live_seek::handle(context, request).await.map(Response::Seek),
         _ if !audit::is_enabled(context.node) && body.starts_with(br#"{"audit":"#) => Ok(Response::AuditIsOff),
         _ => Err(Refusal::because(ErrorCode::InvalidRequest, &"the request is unknown to this release, or larger than 1 MiB")),
     };

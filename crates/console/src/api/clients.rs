@@ -1,5 +1,7 @@
 //! Listing the clients of the cluster or of one topic, and the last rebalances of a group.
 
+use std::cmp::Ordering;
+
 use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
@@ -18,6 +20,30 @@ use crate::session::User;
 pub(super) struct Selection {
     /// Only the clients of this topic.
     topic: Option<String>,
+    sort: Option<Sort>,
+}
+
+/// The largest comes first, except by name.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Sort {
+    Name,
+    Connections,
+    Requests,
+    Produced,
+    Fetched,
+}
+
+impl Sort {
+    fn compare(self, a: &Client, b: &Client) -> Ordering {
+        match self {
+            Self::Name => (&a.client_id, &a.address).cmp(&(&b.client_id, &b.address)),
+            Self::Connections => b.connections.cmp(&a.connections),
+            Self::Requests => b.requests_per_second.total_cmp(&a.requests_per_second),
+            Self::Produced => b.produced_bytes_per_second.total_cmp(&a.produced_bytes_per_second),
+            Self::Fetched => b.fetched_bytes_per_second.total_cmp(&a.fetched_bytes_per_second),
+        }
+    }
 }
 
 #[derive(Deserialize)]
@@ -26,7 +52,7 @@ pub(super) struct Coordinated {
     coordinator: i32,
 }
 
-/// The busiest comes first.
+/// Without an order, the busiest comes first.
 pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Query(selection): Query<Selection>) -> Reply {
     let mut listing = match clients::list(&session.admin, selection.topic.as_deref()).await {
         Err(extension::Error::Unsupported) => return Ok(Json(merged(paging.json(0, Vec::new()), json!({ "supported": false })))),
@@ -34,6 +60,9 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
     };
     let matches = paging.matcher();
     listing.clients.retain(|it| [&it.user, &it.client_id, &it.address, &it.software].into_iter().any(|text| matches(text)));
+    if let Some(sort) = selection.sort {
+        listing.clients.sort_by(|a, b| sort.compare(a, b));
+    }
     let missing = listing.missing_brokers.iter().map(|MissingBroker { broker, reason, .. }| format!("broker {broker} {reason}"));
     let gaps: Vec<String> = missing.chain(listing.omissions()).collect();
     let watched: Vec<Value> =

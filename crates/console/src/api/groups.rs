@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::Query;
 use futures_util::future::join_all;
 use milena_admin::listing;
+use milena_admin::stall::Cause;
 use milena_client::admin::{Admin, GroupListing};
 use milena_operations::dead_letters::is_progress_group;
 use serde::Deserialize;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::{Named, PAGE_SIZE, Paging, done, merged, unchecked};
 use crate::failure::{Reply, Result};
-use crate::groups::{Cause, Group, add_backlogs, add_lag, causes, open_transactions};
+use crate::groups::{Group, add_backlogs, add_lag, causes};
 use crate::session::User;
 use crate::{lock, monitor, now_ms};
 
@@ -70,11 +71,10 @@ pub(super) async fn list(User(session): User, Query(paging): Query<Paging>, Quer
             paging.slice(&groups)
         }
     };
-    let lookups: Vec<_> = page.iter().map(|group| open_transactions(&session.probe, group)).collect();
-    let transactions = join_all(lookups).await;
-    let rows = page.iter().zip(transactions).map(|(group, transactions)| {
+    let lookups: Vec<_> = page.iter().map(|group| causes(&session.probe, group)).collect();
+    let rows = page.iter().zip(join_all(lookups).await).map(|(group, causes)| {
         let identity = json!({ "id": group.id, "kind": group.kind, "state": group.state, "error": errors.get(&group.id) });
-        merged(identity, totals(group, transactions))
+        merged(identity, totals(group, &causes))
     });
     Ok(Json(merged(paging.json(listings.len(), rows.collect()), json!({ "gaps": gaps }))))
 }
@@ -83,7 +83,7 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
     lock(&session.lag).watch(now_ms(), &name);
     let group = Group::measure(&session, &name).await?;
     monitor::keep_running(&session);
-    let transactions = open_transactions(&session.probe, &group).await;
+    let causes = causes(&session.probe, &group).await;
     let partitions: Vec<_> = group.partitions.iter().collect();
     let rows = paging
         .slice(&partitions)
@@ -93,7 +93,7 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
         "positions": paging.json(partitions.len(), rows.collect()),
         "history": lock(&session.lag).points(&name),
     });
-    Ok(Json(merged(merged(json!(group), totals(&group, transactions)), details)))
+    Ok(Json(merged(merged(json!(group), totals(&group, &causes)), details)))
 }
 
 pub(super) async fn delete(User(session): User, Query(Named { name }): Query<Named>) -> Reply {
@@ -120,11 +120,11 @@ async fn load_all(admin: &Admin, listings: &[GroupListing]) -> Vec<Result<Group>
     join_all(loads).await
 }
 
-fn totals(group: &Group, transactions: Vec<Cause>) -> Value {
+fn totals(group: &Group, causes: &[Cause]) -> Value {
     let members = group.members.as_ref().map(Vec::len);
     json!({
         "memberCount": members, "topics": group.topics(), "lag": group.lag(), "lagSeconds": group.lag_seconds(),
-        "lagIsBound": group.lag_is_bound(), "missed": group.missed(), "causes": causes(group, transactions),
+        "lagIsBound": group.lag_is_bound(), "missed": group.missed(), "causes": causes,
         "isReplayProgress": is_progress_group(&group.id),
     })
 }

@@ -14,6 +14,7 @@ mod deleted_topics;
 mod destination;
 mod groups;
 mod links;
+mod live_seek;
 mod login;
 mod offset_reset;
 mod pending_letters;
@@ -90,6 +91,7 @@ fn reads() -> Router<Arc<App>> {
         .route("/api/group/rebalances", get(clients::rebalances))
         .route("/api/clients", get(clients::list))
         .route("/api/group/preview", post(offset_reset::preview))
+        .route("/api/group/seek-preview", get(live_seek::check))
         .route("/api/dead-letters", get(dead_letters::list))
         .route("/api/dead-letters/pending", get(pending_letters::summarize))
         .route("/api/connectors", get(connectors::list))
@@ -126,6 +128,7 @@ fn changes() -> Router<Arc<App>> {
         .route("/api/configs/alter", post(configs::alter))
         .route("/api/group/delete", delete(groups::delete))
         .route("/api/group/offsets", put(offset_reset::apply))
+        .route("/api/group/seek", post(live_seek::run).delete(live_seek::cancel))
         .route("/api/dead-letters/replay", post(dead_letters::replay))
         .route("/api/dead-letters/replay-letter", post(pending_letters::replay_one))
         .route("/api/dead-letters/replay-origin", post(pending_letters::replay_origin))

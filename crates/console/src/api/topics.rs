@@ -79,10 +79,12 @@ pub(super) async fn describe(User(session): User, Query(Named { name }): Query<N
     health::sample(&session).await.remove_unreachable(&mut topic);
     let bounds = bounds(&session, std::slice::from_ref(&topic)).await?;
     monitor::keep_running(&session);
-    let usage = session.monitor.latest().and_then(|survey| survey.topics.get(&name).copied()).unwrap_or_default();
+    let survey = session.monitor.latest();
+    let usage = survey.as_ref().and_then(|survey| survey.topics.get(&name).copied()).unwrap_or_default();
     let rows = paging.slice(&topic.partitions).iter().map(|partition| {
         let key = TopicPartition::new(&name, partition.index);
-        merged(partition_json(&name, partition), json!({ "start": bounds.0.get(&key), "end": bounds.1.get(&key) }))
+        let size = survey.as_ref().and_then(|survey| survey.partition_size(&name, partition.index));
+        merged(partition_json(&name, partition), json!({ "start": bounds.0.get(&key), "end": bounds.1.get(&key), "size": size }))
     });
     let placements = paging.json(topic.partitions.len(), rows.collect());
     let is_tiered = tier::is_tiered(&session.admin, &name).await;

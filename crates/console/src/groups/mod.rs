@@ -18,7 +18,7 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 
 pub(crate) use self::history::LagHistories;
-pub(crate) use self::stall::{Cause, causes, open_transactions};
+pub(crate) use self::stall::causes;
 use crate::failure::Result;
 use crate::session::Session;
 use crate::survey::offsets;

@@ -29,7 +29,7 @@ const PAGES: &[Page] = &[
     page("consumer-groups", "list", "", "consumer-groups list --state"),
     page("consumer-groups", "describe", "GROUP...", "group describe billing\ngroup describe billing --members"),
     page("consumer-groups", "delete", "GROUP...", "group delete billing"),
-    page("consumer-groups", "seek", "GROUP --to WHERE", "group seek billing --to end\ngroup seek billing --to 1h --topics orders --dry-run\ngroup seek billing --to +1 --topics orders:2"),
+    page("consumer-groups", "seek", "GROUP --to WHERE", "group seek billing --to end\ngroup seek billing --to 1h --topics orders --dry-run\ngroup seek billing --skip 1041 --topics orders:2 --live"),
     page("consumer-groups", "reset-offsets", "GROUP...", "group reset-offsets billing --topic orders --shift-by -10 --execute"),
     page("consumer-groups", "delete-offsets", "GROUP --topic TOPIC", "group delete-offsets billing --topic orders"),
     page("share-groups", "list", "", "share-groups list"),
@@ -108,7 +108,7 @@ const MAIN_FLAGS: [(&str, &[&str]); 3] = [
         "group", "partition", "offset", "from-beginning", "to-end", "last", "since", "until", "max-messages", "output", "format-string",
         "where", "fields", "isolation-level", "decode", "proto", "value-message", "registry", "skip-message-on-error",
     ]),
-    ("seek", &["to", "topics", "from-file", "dry-run", "output"]),
+    ("seek", &["to", "topics", "skip", "live", "live-timeout", "remove-late", "from-file", "dry-run", "output"]),
 ];
 const CONNECTION_FLAGS: [&str; 4] = ["bootstrap-server", "command-config", "command-property", "profile"];
 

@@ -24,7 +24,7 @@ pub(super) fn seek(arguments: Vec<OsString>) -> Vec<OsString> {
     }
     let has = |flags: &[&str]| words.iter().any(|word| flags.iter().any(|flag| word.as_encoded_bytes().starts_with(flag.as_bytes())));
     // An offset belongs to one partition, so it applies to all of them only on request.
-    let all_topics = (!is_by_offset && !has(&["--topic", "-t", "--all-topics", "--from-file"])).then_some("--all-topics");
+    let all_topics = (!is_by_offset && !has(&["--skip", "--topic", "-t", "--all-topics", "--from-file"])).then_some("--all-topics");
     let execute = (!has(&["--dry-run", "--execute"])).then_some("--execute");
     words.splice(1..1, all_topics.into_iter().chain(execute).map(OsString::from));
     words
@@ -38,7 +38,7 @@ pub(super) fn describe_seek(parser: Command) -> Command {
         Arg::new("topics").long("topics").value_name("TOPIC,...").help("Only these, such as a,b:0,1 [default: all of the group's]");
     let parser = parser.args([to.display_order(0), topics.display_order(0)]);
     let parser = parser.mut_arg("dry_run", |flag| flag.help("Print the new offsets without committing them"));
-    parser.about("Move a group that has no members, in every partition of its topics, and print its previous offsets")
+    parser.about("Move a group in every partition of its topics, and print its previous offsets. A group with members needs --live")
 }
 
 /// Splits `a,b:0,1` into `a` and `b:0,1`.

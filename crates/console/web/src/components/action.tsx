@@ -12,19 +12,23 @@ interface Props {
   subject?: string;
   icon?: LucideIcon;
   class?: string;
+  /** Hides the button, but not a dialog that is open. */
+  hidden?: boolean;
   /** The dialog. */
   children: ComponentChildren;
 }
 
-export function Action({ label, subject, icon: Icon, class: style, children }: Props) {
+export function Action({ label, subject, icon: Icon, class: style, hidden, children }: Props) {
   const [isOpen, setOpen] = useState(false);
   if (useSession().readOnly) return null;
   return (
     <>
-      <button type="button" class={style} aria-label={subject && `${label} ${subject}`} onClick={() => setOpen(true)}>
-        {Icon && <Icon />}
-        {label}
-      </button>
+      {!hidden && (
+        <button type="button" class={style} aria-label={subject && `${label} ${subject}`} onClick={() => setOpen(true)}>
+          {Icon && <Icon />}
+          {label}
+        </button>
+      )}
       {isOpen && <CloseContext.Provider value={() => setOpen(false)}>{children}</CloseContext.Provider>}
     </>
   );

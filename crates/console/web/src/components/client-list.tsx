@@ -1,9 +1,11 @@
-// The clients of the cluster or of one topic, the busiest first.
+// The clients of the cluster or of one topic.
 
 import { MonitorSmartphone } from "lucide-preact";
 import { type Paged, url, useApi } from "../api";
 import { bytes, compact, count, duration, UNKNOWN } from "../format";
+import { setQuery, useQuery } from "../router";
 import { Badge } from "./badge";
+import { Select } from "./fields";
 import { Filter } from "./filter";
 import { Gaps } from "./gaps";
 import { TopicNames } from "./name";
@@ -87,13 +89,24 @@ const TOPIC_COLUMNS: Column<Client>[] = [
   { title: "Last read", cell: (it) => ago(it.read[0]?.secondsAgo), class: "number" },
 ];
 
+const ORDERS = [
+  ["", "Busiest first"],
+  ["name", "Sort by client ID"],
+  ["connections", "Most connections first"],
+  ["requests", "Most requests first"],
+  ["produced", "Most bytes in first"],
+  ["fetched", "Most bytes out first"],
+] as const;
+
 export function ClientList({ topic }: { topic?: string }) {
   const paging = usePaging();
-  const listing = useApi<Listing>(url("clients", { ...paging, topic }));
+  const sort = useQuery()("sort") || undefined;
+  const listing = useApi<Listing>(url("clients", { ...paging, topic, sort }));
   return (
     <>
       <div class="toolbar">
         <Filter label="Filter clients" />
+        <Select label="Order" value={sort ?? ""} set={(order) => setQuery({ sort: order, page: "" })} options={ORDERS} />
       </div>
       <Loaded from={listing}>{(data) => <Body listing={data} topic={topic} isFiltered={paging.q !== ""} />}</Loaded>
     </>

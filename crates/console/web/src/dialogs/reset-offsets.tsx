@@ -1,4 +1,4 @@
-// Resets a group's offsets in two steps: a preview, then the commit of exactly those offsets.
+// Resets a group's offsets in two steps: a preview, then the commit of exactly those offsets, or a live seek.
 
 import { useLayoutEffect, useState } from "preact/hooks";
 import { change, request, url } from "../api";
@@ -9,6 +9,7 @@ import { Notice } from "../components/states";
 import { type Column, Table } from "../components/table";
 import { count, localInput, plural } from "../format";
 import type { GroupSummary } from "../types";
+import { LiveSeekResult, type Move, useLiveSeek } from "./live-seek";
 
 interface Row {
   topic: string;
@@ -55,22 +56,24 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
     setPreview(undefined);
     setConfirmed(false);
   }, [planText]);
-  const hasMembers = group.memberCount === null ? group.state !== "Empty" : group.memberCount > 0;
+  const live = useLiveSeek(group);
+  const isBlocked = live.isNeeded && !live.isPossible;
   const submit = async () => {
     if (!rows) return void setPreview({ plan: planText, rows: await request("POST", url("group/preview", { name: group.id }), plan) });
+    if (live.isNeeded) return live.run(rows.map((row) => liveMove(row, target, value)));
     await change("PUT", url("group/offsets", { name: group.id }), rows);
     return `Reset the offsets of ${plural(rows.length, "partition")}.`;
   };
+  if (live.result) return <LiveSeekResult result={live.result} />;
   return (
     <FormDialog
       title="Reset offsets"
       class="wide"
       submit={rows ? "Reset offsets" : "Preview"}
       danger={!!rows}
-      disabled={rows && (hasMembers || !isConfirmed)}
+      disabled={rows && (isBlocked || !isConfirmed)}
       onSubmit={submit}
     >
-      {hasMembers && <Notice tone="warn">The group has members. Stop its consumers before resetting its offsets.</Notice>}
       {group.kind === "Share" && (
         <Notice tone="info">A reset also discards the delivery counts and acknowledgements after the new offset.</Notice>
       )}
@@ -99,9 +102,17 @@ export function ResetOffsets({ group }: { group: GroupSummary }) {
       </div>
       {rows && <Table label="Preview" columns={COLUMNS} rows={rows} id={(it) => `${it.topic}-${it.partition}`} />}
       {rows?.some((it) => it.clamped) && <Notice tone="info">Offsets outside the log were moved to its start or end.</Notice>}
-      {rows && !hasMembers && <Checkbox label="Replace the current offsets with these" checked={isConfirmed} set={setConfirmed} />}
+      {live.isNeeded && live.details}
+      {rows && !isBlocked && <Checkbox label="Replace the current offsets with these" checked={isConfirmed} set={setConfirmed} />}
     </FormDialog>
   );
+}
+
+/** A running group goes on after the preview, so the end and a rewind count from the release, and a skip must still start at the same offset. */
+function liveMove({ topic, partition, current, offset, start }: Row, target: string, amount: number): Move {
+  if (target === "latest") return { topic, partition, to: "end" };
+  if (target !== "shift" || current === null) return { topic, partition, to: { offset } };
+  return { topic, partition, to: amount > 0 ? { forward: { from: current, to: offset } } : { back: { count: -amount || 0, start } } };
 }
 
 /** Without a commit, the group stands at the start of the log. */

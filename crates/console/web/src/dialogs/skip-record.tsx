@@ -3,10 +3,11 @@
 import { useState } from "preact/hooks";
 import { change, request, url } from "../api";
 import { FormDialog } from "../components/dialog";
-import { Failure, Loading, Notice } from "../components/states";
+import { Failure, Loading } from "../components/states";
 import { Preview } from "../records/payload";
 import { isRunning, useScan } from "../records/scan";
 import type { GroupSummary } from "../types";
+import { LiveSeekResult, useLiveSeek } from "./live-seek";
 
 interface Props {
   group: GroupSummary;
@@ -29,18 +30,19 @@ export function SkipRecord({ group, topic, partition, committed }: Props) {
   });
   // The committed offset may hold a transaction's marker, or a record that is aborted or has been compacted away.
   const record = scan.records.find((it) => it.transaction !== "aborted");
-  const hasMembers = group.memberCount === null ? group.state !== "Empty" : group.memberCount > 0;
+  const live = useLiveSeek(group);
   const skip = async () => {
     if (!record) return;
+    if (live.isNeeded) return live.run([{ topic, partition, to: { past: record.offset } }]);
     const plan = { topic, partition, to: { offset: record.offset + 1 } };
     const rows = await request<{ current: number | null }[]>("POST", url("group/preview", { name: group.id }), plan);
     if (rows[0]?.current !== start) throw new Error("the group has moved meanwhile; close this dialog and look again");
     await change("PUT", url("group/offsets", { name: group.id }), rows);
     return `Skipped offset ${record.offset} of ${topic}-${partition}.`;
   };
+  if (live.result) return <LiveSeekResult result={live.result} />;
   return (
-    <FormDialog title="Skip this record?" submit="Skip" danger disabled={!record || hasMembers} onSubmit={skip}>
-      {hasMembers && <Notice tone="warn">The group has members. Stop its consumers first.</Notice>}
+    <FormDialog title="Skip this record?" submit="Skip" danger disabled={!record || (live.isNeeded && !live.isPossible)} onSubmit={skip}>
       {record ? (
         <>
           <p>
@@ -57,6 +59,7 @@ export function SkipRecord({ group, topic, partition, committed }: Props) {
       ) : (
         <p>No record was found there. Use Reset offsets to move the group further.</p>
       )}
+      {live.isNeeded && live.details}
     </FormDialog>
   );
 }

@@ -170,9 +170,8 @@ function Positions(group: Details) {
   if (positions.items.some((it) => it.due !== null)) columns.push(...DUE_COLUMNS);
   if (positions.items.some((it) => it.missed > 0)) columns.push(MISSED_COLUMN);
   const skip = ({ topic, partition, committed, lag }: Position) =>
-    committed !== null &&
-    Boolean(lag) && (
-      <Action label="Skip this record" subject={`of ${topic}-${partition}`} class="small">
+    committed !== null && (
+      <Action label="Skip this record" subject={`of ${topic}-${partition}`} class="small" hidden={!lag}>
         <SkipRecord group={group} topic={topic} partition={partition} committed={committed} />
       </Action>
     );

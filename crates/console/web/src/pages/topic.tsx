@@ -25,7 +25,7 @@ import { RecordBrowser } from "../records/browser";
 import { local, navigate, pathTo } from "../router";
 import type { Placement, TopicSummary } from "../types";
 
-type Partition = Placement & { start: number | null; end: number | null };
+type Partition = Placement & { start: number | null; end: number | null; size: number | null };
 
 const TABS = ["records", "partitions", "groups", "clients", "configuration"] as const;
 const COLUMNS: Column<Partition>[] = [
@@ -34,6 +34,7 @@ const COLUMNS: Column<Partition>[] = [
   { title: "State", cell: (it) => <PlacementBadge placement={it} />, class: "main optional" },
   { title: "First offset", cell: (it) => count(it.start), class: "number optional" },
   { title: "End offset", cell: (it) => count(it.end), class: "number optional" },
+  { title: "Size", cell: (it) => bytes(it.size), class: "number optional" },
   {
     title: "Actions",
     class: "buttons",

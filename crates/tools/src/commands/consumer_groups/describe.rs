@@ -9,6 +9,7 @@ use milena_client::admin::{Admin, GroupDescription, GroupMember, GroupOffset};
 use milena_client::{ErrorCode, TopicPartition};
 use serde_json::{Value, json};
 
+use super::causes::{self, Samples};
 use super::{Arguments, Extension, overview, rebalances};
 use crate::arguments::{join, part_was, plural};
 use crate::context::{Context, Mode};
@@ -43,6 +44,8 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     let has_offsets = !arguments.members && arguments.state.is_none();
     let is_plain = arguments.verbose || arguments.output.is_given();
     let is_overview = has_offsets && (context.extension::<Extension>()?.wide || context.is_for_person() && !is_plain);
+    let explains = is_overview || arguments.lag_seconds && arguments.output.is_json() && context.mode == Mode::Milena;
+    let samples = if explains { Some(Samples::take(admin, groups).await) } else { None };
     for id in groups {
         let described = admin.describe_group(id).await;
         let is_unknown = described.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound));
@@ -70,10 +73,8 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
             if arguments.lag_seconds || is_overview || arguments.output.is_json() {
                 lag.add_backlogs(admin, if arguments.lag_seconds { LAG_TIMEOUT } else { OVERVIEW_LAG_TIMEOUT }).await;
             }
-            if is_overview {
-                overview::print(&group, &lag, context);
-                let rebalances = rebalances::load(admin, &group, context).await;
-                rebalances::print(&group, &rebalances.unwrap_or_default(), context);
+            if let Some(samples) = samples.as_ref().filter(|_| is_overview) {
+                print_overview(admin, &group, &lag, samples, context).await?;
                 continue;
             }
             warn_of_omissions(id, group.members.len(), &lag, context);
@@ -84,27 +85,45 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
             if context.mode == Mode::Milena {
                 document["rebalances"] = json!(rebalances::load(admin, &group, context).await);
             }
+            if let Some(samples) = &samples {
+                document["causes"] = json!(samples.causes(admin, &group, &lag).await?);
+            }
             documents.push(document);
             continue;
         }
-        match group.state.as_str() {
-            "Empty" => context.note(format!("\nConsumer group '{id}' has no active members.")),
-            "Stable" => {}
-            _ => context.note(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
-        }
-        let table = match offsets {
-            Some(rows) if rows.is_empty() => continue,
-            Some(rows) => offset_table(id, &rows, arguments),
-            None if arguments.members => member_table(&group, arguments.verbose),
-            None => state_table(&group, arguments.verbose),
-        };
-        outln!(context);
-        table.print(context);
+        print_table(arguments, &group, offsets, context);
     }
     if arguments.output.is_json() {
         context.json(&documents.into());
     }
     if missing == 0 { Ok(()) } else { Err(Failure::Partial(format!("{} not found", part_was(missing, groups.len(), "group")))) }
+}
+
+async fn print_overview(admin: &Admin, group: &GroupDescription, lag: &GroupLag, samples: &Samples, context: &mut Context) -> Result<()> {
+    overview::print(group, lag, context);
+    // The causes may take a few seconds.
+    context.flush()?;
+    causes::print(group, lag, &samples.causes(admin, group, lag).await?, context);
+    let rebalances = rebalances::load(admin, group, context).await;
+    rebalances::print(group, &rebalances.unwrap_or_default(), context);
+    Ok(())
+}
+
+fn print_table(arguments: &Arguments, group: &GroupDescription, offsets: Option<Vec<OffsetRow<'_>>>, context: &mut Context) {
+    let id = &group.id;
+    match group.state.as_str() {
+        "Empty" => context.note(format!("\nConsumer group '{id}' has no active members.")),
+        "Stable" => {}
+        _ => context.note(format!("\nWarning: Consumer group '{id}' is rebalancing.")),
+    }
+    let table = match offsets {
+        Some(rows) if rows.is_empty() => return,
+        Some(rows) => offset_table(id, &rows, arguments),
+        None if arguments.members => member_table(group, arguments.verbose),
+        None => state_table(group, arguments.verbose),
+    };
+    outln!(context);
+    table.print(context);
 }
 
 /// The group's topics are those that it has an offset in or is assigned.

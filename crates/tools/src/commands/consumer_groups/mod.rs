@@ -1,9 +1,11 @@
 //! `milena consumer-groups`, `kafka-consumer-groups`.
 
+mod causes;
 pub(super) mod describe;
 pub(super) mod overview;
 mod rebalances;
 pub(super) mod reset;
+mod seek;
 
 use std::collections::BTreeSet;
 
@@ -108,7 +110,8 @@ struct Extension {
 }
 
 pub(crate) fn extend(command: clap::Command) -> clap::Command {
-    <Extension as clap::Args>::augment_args(command.next_help_heading(None))
+    let command = <Extension as clap::Args>::augment_args(command.next_help_heading(None));
+    <seek::Flags as clap::Args>::augment_args(command)
 }
 
 /// A `--topic` value: the topic, and its partitions unless all are meant.
@@ -118,10 +121,11 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     if let Some(pattern) = &arguments.validate_regex {
         return validate_regex(pattern, context);
     }
-    if context.verb == Some("seek") && !arguments.reset.has_target() {
+    let flags: seek::Flags = context.extension()?;
+    if context.verb == Some("seek") && !arguments.reset.has_target() && !flags.skips() {
         return usage("--to is required: start, end, an offset, +N, a time, or a duration before now");
     }
-    check(&arguments, context)?;
+    check(&arguments, &flags, context)?;
     let topics = arguments.topic.iter().map(|text| topic_choice("--topic", text)).collect::<Result<Vec<_>>>()?;
     let mut settings = arguments.connection.settings(context, &[])?;
     settings.set("default.api.timeout.ms", arguments.timeout);
@@ -133,6 +137,9 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         true => consumer_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
         false => arguments.group.iter().cloned().collect(),
     };
+    if flags.is_given() {
+        return seek::run(&arguments, &flags, &admin, &topics, context).await;
+    }
     if arguments.reset_offsets {
         return reset::run(&arguments, &admin, &groups, &topics, context).await;
     }
@@ -147,7 +154,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     result
 }
 
-fn check(arguments: &Arguments, context: &Context) -> Result<()> {
+fn check(arguments: &Arguments, flags: &seek::Flags, context: &Context) -> Result<()> {
     if arguments.delete_offsets && (arguments.group.len() != 1 || arguments.topic.is_empty()) {
         return usage("--delete-offsets requires one --group and at least one --topic");
     }
@@ -156,6 +163,12 @@ fn check(arguments: &Arguments, context: &Context) -> Result<()> {
     }
     if arguments.describe && arguments.state.as_ref().is_some_and(|states| !states.is_empty()) {
         return usage("--state takes a value only with --list");
+    }
+    if flags.is_given() && arguments.group.len() != 1 {
+        return usage("--live and --skip move one group at a time; name it");
+    }
+    if flags.skips() {
+        return Ok(());
     }
     let has_topics = !arguments.topic.is_empty() || arguments.all_topics || context.verb == Some("seek");
     if arguments.reset_offsets { arguments.reset.check(has_topics, "--topic or --all-topics") } else { Ok(()) }

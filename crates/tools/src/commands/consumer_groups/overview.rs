@@ -7,14 +7,14 @@ use milena_client::admin::GroupDescription;
 
 use crate::arguments::{join, plural};
 use crate::context::Context;
-use crate::table::{Table, count_cell, or_dash, untrusted_cell};
+use crate::table::{Table, count_cell, or_dash, printable, untrusted_cell};
 use crate::time::{age, now_ms};
 
 pub(super) fn print(group: &GroupDescription, lag: &GroupLag, context: &mut Context) {
     let now_ms = now_ms();
     let total = lag.total(now_ms);
     let members = group.members.len();
-    outln!(context, "Group {}: {}, {members} member{}", group.id, group.state, plural(members));
+    outln!(context, "Group {}: {}, {members} member{}", printable(&group.id), group.state, plural(members));
     if lag.partitions.is_empty() && lag.unknown_topics.is_empty() {
         return outln!(context, "It has no assigned partitions and no offsets.\n");
     }

@@ -92,6 +92,10 @@ impl Options {
         }
     }
 
+    pub(super) fn target(&self, mode: Mode) -> Result<Option<Target>> {
+        if self.reads_file() { Ok(None) } else { self.scenario.target(mode).map(Some) }
+    }
+
     pub(crate) fn reads_file(&self) -> bool {
         self.scenario.from_file.is_some()
     }
@@ -248,7 +252,7 @@ pub(super) async fn run(
 }
 
 /// Only `seek` with an offset or a count may omit the topics, and only if that leaves one partition.
-async fn require_scope(arguments: &Arguments, admin: &Admin, group: &str, mode: Mode) -> Result<()> {
+pub(super) async fn require_scope(arguments: &Arguments, admin: &Admin, group: &str, mode: Mode) -> Result<()> {
     if arguments.all_topics || !arguments.topic.is_empty() || arguments.reset.reads_file() {
         return Ok(());
     }
@@ -262,7 +266,7 @@ async fn require_scope(arguments: &Arguments, admin: &Admin, group: &str, mode: 
 }
 
 /// The previous offsets come last, so that the other columns are where `reset-offsets` has them.
-fn print_moves(plans: &BTreeMap<&String, Offsets>, previous: &BTreeMap<&String, Offsets>, is_json: bool, context: &mut Context) {
+pub(super) fn print_moves(plans: &BTreeMap<&String, Offsets>, previous: &BTreeMap<&String, Offsets>, is_json: bool, context: &mut Context) {
     let mut table = Table::new(&[("GROUP", 15), ("TOPIC", 15), ("PARTITION", 10), ("NEW-OFFSET", 15), ("PREVIOUS-OFFSET", 0)]);
     let mut documents = Vec::new();
     for (group, offsets) in plans {
@@ -282,9 +286,12 @@ fn print_moves(plans: &BTreeMap<&String, Offsets>, previous: &BTreeMap<&String, 
 }
 
 /// Why the offsets of `group` cannot be reset.
-async fn obstacle(admin: &Admin, group: &str, context: &mut Context) -> Result<Option<String>> {
+pub(super) async fn obstacle(admin: &Admin, group: &str, context: &mut Context) -> Result<Option<String>> {
     Ok(match offset_reset::activity(admin, group, GroupKind::Consumer).await? {
-        Activity::Active { state } => Some(format!("group '{group}' is {state}; stop its consumers before you reset its offsets")),
+        Activity::Active { state } => {
+            let refusal = format!("group '{group}' is {state}; stop its consumers before you reset its offsets");
+            Some(refusal + if context.mode == Mode::Milena { ", or add --live to move it while they run" } else { "" })
+        }
         Activity::Missing(_) if context.mode == Mode::Milena => {
             let mismatch = group_type::mismatch(admin, group, GroupType::Consumer, context.mode).await;
             if mismatch.is_none() {
@@ -342,7 +349,7 @@ async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicCh
     planned_offsets(group, plan, context)
 }
 
-async fn committed_offsets(admin: &Admin, group: &str) -> Result<Offsets> {
+pub(super) async fn committed_offsets(admin: &Admin, group: &str) -> Result<Offsets> {
     Ok(admin.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect())
 }
 

@@ -143,7 +143,7 @@ impl Run<'_> {
                 }
             };
             let record = &letter.record;
-            let key = printable(&record.key().map_or("null".into(), String::from_utf8_lossy));
+            let key = printable(record.key().map_or("null".into(), String::from_utf8_lossy));
             outln!(
                 self.context,
                 "{}\tOffset:{}\t{}\t{key}\t-> {place}",

@@ -108,7 +108,7 @@ const MAIN_FLAGS: [(&str, &[&str]); 3] = [
         "group", "partition", "offset", "from-beginning", "to-end", "last", "since", "until", "max-messages", "output", "format-string",
         "where", "fields", "isolation-level", "decode", "proto", "value-message", "registry", "skip-message-on-error",
     ]),
-    ("seek", &["to", "topics", "skip", "live", "live-timeout", "remove-late", "from-file", "dry-run", "output"]),
+    ("seek", &["to", "topics", "all-topics", "skip", "live", "live-timeout", "remove-late", "from-file", "dry-run", "output"]),
 ];
 const CONNECTION_FLAGS: [&str; 4] = ["bootstrap-server", "command-config", "command-property", "profile"];
 

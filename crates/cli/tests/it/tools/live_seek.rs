@@ -76,6 +76,9 @@ fn a_running_group_is_rewound_only_with_the_flag() {
         assert_eq!(moved(&broker, "--to -4"), [5, 1]);
         member.expect("abcdedebcde");
         assert!(broker.tool("group describe g --wide").succeeded().stdout.contains("live_seek"));
+        broker.tool("topics create other").succeeded();
+        let unread = broker.tool("group seek g --live --to start --topics other").succeeded();
+        assert!(unread.stderr.contains("no member of the group subscribes to that topic"), "{unread:?}");
     }
 }
 

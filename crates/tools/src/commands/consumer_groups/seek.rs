@@ -135,7 +135,7 @@ async fn plan(
     let target = arguments.reset.target(context.mode)?;
     let offsets = arguments.reset.offsets(admin, &BTreeSet::from([group.clone()]), group, topics, context).await?;
     if offsets.is_empty() {
-        return rejected(format!("group '{group}' has no offsets in topics that this user may describe; name them with --topics"));
+        return rejected(format!("group '{group}' has committed no offset yet that this user may see; name its topics with --topics"));
     }
     let starts = look_up(admin, &Vec::from_iter(offsets.keys().cloned()), OffsetSpec::Earliest).await?;
     let destination = |partition: &TopicPartition, offset: i64| match (target, committed.get(partition), starts.get(partition)) {
@@ -168,7 +168,10 @@ async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, cont
     for member in &report.removed {
         context.warn(format!("{member} was removed; if it still runs, restart it, because it may keep and commit its old position"));
     }
-    let Some(problem) = &report.problem else { return Ok(()) };
+    let Some(problem) = &report.problem else {
+        warn_of_unread(&report, context);
+        return Ok(());
+    };
     if pauses && matches!(problem, Problem::Late { members, .. } if !members.is_empty()) {
         context.warn(PAUSE);
     }
@@ -180,12 +183,20 @@ async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, cont
     Err(if matches!(problem, Problem::Unconfirmed | Problem::NotReceived(_)) { Failure::Unchecked(text) } else { Failure::Rejected(text) })
 }
 
+/// A complete seek has a receiver for each partition that a member subscribes to. Any other topic may have been named by mistake.
+fn warn_of_unread(report: &Report, context: &mut Context) {
+    let unread = report.partitions.iter().filter(|(_, own)| own.receiver.is_none()).map(|(partition, _)| partition.topic());
+    for topic in BTreeSet::from_iter(unread) {
+        context.warn(format!("the offsets of '{topic}' were stored, but no member of the group subscribes to that topic now"));
+    }
+}
+
 fn remedy(problem: &Problem, seek: &Seek) -> String {
     match problem {
         Problem::Late { members, .. } if members.is_empty() || seek.removes_late => {
             "; repeat the command with a longer --live-timeout".to_owned()
         }
-        Problem::Late { .. } => "; restart that client, raise --live-timeout, or add --remove-late".to_owned(),
+        Problem::Late { .. } => "; raise --live-timeout if that client is only slow, or else restart it or add --remove-late".to_owned(),
         Problem::Ended | Problem::Coordinator(_) => "; repeat the command".to_owned(),
         Problem::Mismatch(mismatch) => mismatch_remedy(mismatch),
         _ => String::new(),

@@ -12,6 +12,7 @@ PANEL_WIDTH, PANEL_HEIGHT, BAR_WIDTH, BAR_HEIGHT = 480, 84, 300, 18
 COLUMNS = 2
 # Beyond this share of the machine's cores, a latency measures the wait for a core.
 MAX_MACHINE_USE = 0.75
+MIN_RATE_SHARE = 0.95
 NO_COMPARISON = "No valid comparison"
 
 
@@ -56,7 +57,9 @@ def machine_use(rows: list[Row]) -> str:
 
 def replicated_figures(steady: list[Row], floods: list[Result]) -> list[Figure]:
     """Three nodes share the machine with the clients. A flood runs until something is saturated, so Kafka is not measured beside one."""
-    valid = [row for row in steady if row.broker == "Milena" or share_of_cores(row) <= MAX_MACHINE_USE]
+    offered = max(row.median("rate") for row in steady)
+    keeps_up = [row for row in steady if row.median("rate") >= MIN_RATE_SHARE * offered]
+    valid = [row for row in steady if row.broker == "Milena" or row in keeps_up and share_of_cores(row) <= MAX_MACHINE_USE]
     beside_bulk = statistics.median(flood.waits[1] for flood in floods)
     return [
         Figure("Three replicas, steady 20 MB/s: p99", "ms", True, {row.broker: row.median("p99_ms") for row in valid}),

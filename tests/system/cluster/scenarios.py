@@ -211,7 +211,8 @@ def disk_fault(
     workload.verify()
 
 
-SCENARIOS: dict[str, Callable[[Context], None]] = {
+Scenarios = dict[str, Callable[[Context], None]]
+FAULT_SCENARIOS: Scenarios = {
     "fault_rounds": fault_rounds,
     "node_of_another_cluster": node_of_another_cluster,
     "duplicate_node_id": duplicate_node_id,
@@ -221,28 +222,19 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "ca_change": rotation.ca_change,
     "refused_certificate": rotation.refused_certificate,
     "hung_disk": lambda context: disk_fault(context, disks.ext4_disk, disks.frozen, "has not returned"),
-    **access.SCENARIOS,
-    **alerts.SCENARIOS,
-    **balancing.SCENARIOS,
     **broken_links.SCENARIOS,
     **damage.SCENARIOS,
-    **diagnosis.SCENARIOS,
-    **held.SCENARIOS,
     **history.SCENARIOS,
     **host_names.SCENARIOS,
-    **lag.SCENARIOS,
-    **operations.SCENARIOS,
-    **overload.SCENARIOS,
-    **quiet.SCENARIOS,
-    **releases.SCENARIOS,
-    **restarts.SCENARIOS,
     **retries.SCENARIOS,
-    **sweeps.SCENARIOS,
-    **tiering.SCENARIOS,
-    **store_route.SCENARIOS,
-    **restoring.SCENARIOS,
     **transactions.SCENARIOS,
-    **queues.SCENARIOS,
-    **work_queues.SCENARIOS,
-    **volume_scenarios.SCENARIOS,
 }
+# Each part is a release check of its own, so that a repair reruns only that part.
+PARTS: dict[str, Scenarios] = {
+    "faults": FAULT_SCENARIOS,
+    "operations": operations.SCENARIOS | restarts.SCENARIOS | releases.SCENARIOS | access.SCENARIOS | sweeps.SCENARIOS | quiet.SCENARIOS,
+    "monitoring": alerts.SCENARIOS | diagnosis.SCENARIOS | lag.SCENARIOS | queues.SCENARIOS | work_queues.SCENARIOS,
+    "storage": tiering.SCENARIOS | store_route.SCENARIOS | restoring.SCENARIOS | held.SCENARIOS,
+    "load": balancing.SCENARIOS | overload.SCENARIOS | volume_scenarios.SCENARIOS,
+}
+SCENARIOS: Scenarios = {name: scenario for part in PARTS.values() for name, scenario in part.items()}

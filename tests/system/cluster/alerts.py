@@ -218,12 +218,12 @@ class Faults:
         self.expect_end("DescriptorsLow")
         tool(self.cluster, f"link create old --source-bootstrap-server {node.endpoint}")
         wait_for("the link's copy", lambda: ("copied", 0) in self.cluster.metadata().partitions)
-        node.kill()
-        # The alert's threshold and its wait are in seconds, which are not accelerated.
-        time.sleep(70)
-        self.expect("LinkBehind Down")
-        node.start()
-        self.expect_end("LinkBehind Down")
+        # MilenaDown remembers a node for only 30 s here, whereas the link's threshold of a minute is not accelerated.
+        for name in ("Down", "LinkBehind"):
+            node.kill()
+            self.expect(name)
+            node.start()
+            self.expect_end(name)
         # Later faults use its metrics port.
         node.kill()
 

@@ -174,6 +174,8 @@ export function secured(): void {
     await click("Log out");
     await logIn("admin", "admin-secret", "SCRAM-SHA-256");
     await see("salaries");
+    // An open page would log out by itself at its next poll, because the broker closes the deleted user's connections.
+    await page.goto("about:blank");
     const client = file(
       "secured-admin.properties",
       "security.protocol=SASL_SSL",

@@ -1,4 +1,4 @@
-# Prometheus alert rules. Each has a runbook in docs/manual/operating.md. Tune the thresholds for your workload.
+# Prometheus alert rules. Each has a runbook in docs/manual/monitoring.md. Tune the thresholds for your workload.
 groups:
   - name: milena
     rules:

@@ -161,7 +161,7 @@ def decommission(twin: Twin) -> None:
 
 def runbook(alert: str) -> list[list[str]]:
     """The commands in the alert's section of the manual, without `milena`."""
-    section = (REPOSITORY / "docs/manual/operating.md").read_text().split(f"### {alert}\n")[1].split("\n### ")[0]
+    section = (REPOSITORY / "docs/manual/monitoring.md").read_text().split(f"### {alert}\n")[1].split("\n### ")[0]
     return [line.split("#")[0].split()[1:] for line in section.splitlines() if line.strip().startswith("milena ")]
 
 

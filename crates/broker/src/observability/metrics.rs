@@ -878,7 +878,7 @@ mod tests {
                 MetricKind::Counter | MetricKind::Gauge => vec![row.name.to_owned()],
             })
             .collect();
-        let (dashboard, alarms, manual) = (read("grafana/milena.json"), read("grafana/alerts.yml"), read("manual/operating.md"));
+        let (dashboard, alarms, manual) = (read("grafana/milena.json"), read("grafana/alerts.yml"), read("manual/monitoring.md"));
         let parsed: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
         assert!(parsed["panels"].as_array().is_some_and(|panels| panels.len() > 20));
         for (file, text, least) in [("milena.json", &dashboard, 40), ("alerts.yml", &alarms, 10)] {
@@ -896,7 +896,7 @@ mod tests {
         }
         let headings: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("### Milena")).collect();
         let alarms: Vec<&str> = alarms.lines().filter_map(|line| line.trim().strip_prefix("- alert: Milena")).collect();
-        assert_eq!(headings, alarms, "each alarm has its paragraph in docs/manual/operating.md, in order");
+        assert_eq!(headings, alarms, "each alarm has its paragraph in docs/manual/monitoring.md, in order");
     }
 
     /// With `MILENA_PRINT` set (as `cargo xtask docs` does), the page is written anew instead.

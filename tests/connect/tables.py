@@ -20,7 +20,7 @@ from objects import distinct_ports, fetch
 from servers import TIMEOUT_SECONDS, Rest, Site, broker, seaweed, stop, until
 from table_readers import Reader, Rows, Spark
 
-MANUAL = Path(__file__).resolve().parents[2] / "docs" / "manual" / "tables.md"
+MANUAL = Path(__file__).resolve().parents[2] / "docs" / "manual" / "iceberg.md"
 QUICK = "-c iceberg.control.commit.interval-ms=200 -c iceberg.maintenance.interval-ms=700 -c errors.restart.backoff.ms=50"
 QUICK += " -c consumer.override.session.timeout.ms=6000 -c consumer.override.heartbeat.interval.ms=500"
 LOGICAL = "org.apache.kafka.connect.data"

@@ -65,7 +65,7 @@ pub use transaction_session::{SessionRebalance, TransactionOutcome, TransactionS
 /// Compiles the manual's examples.
 #[cfg(all(doctest, feature = "json"))]
 #[doc = include_str!("../../../docs/manual/client.md")]
-#[doc = include_str!("../../../docs/manual/queues.md")]
+#[doc = include_str!("../../../docs/manual/work-queues.md")]
 #[doc = include_str!("../../../docs/manual/rust-rdkafka.md")]
 struct Manual;
 

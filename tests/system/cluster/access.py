@@ -164,7 +164,7 @@ def access_teams(context: Context) -> None:
 
 
 def follow_the_page(site: Site) -> None:
-    page = (REPOSITORY / "docs/manual/apply.md").read_text()
+    page = (REPOSITORY / "docs/manual/apply.md").read_text().partition("## Declaring a team")[2]
     site.apply(re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1].replace("secrets/shop-web", "shop-web.password"), 0, "Wrote 2 passwords")
     site.wait_for_decisions({"shop.orders": True}, scram("shop-web"))
 

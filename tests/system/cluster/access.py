@@ -230,7 +230,7 @@ def access_subnets_and_groups(context: Context) -> None:
 
 
 def the_recipe_admits_no_super_user(site: Site) -> None:
-    page = (REPOSITORY / "docs/manual/single-sign-on.md").read_text()
+    page = (REPOSITORY / "docs/manual/console.md").read_text()
     check(re.search(r"sub\.claim\.name` \| `(\w+)`", page)[1] == "sub", "the Keycloak recipe lets an account choose its principal")
     check(not site.writes(site.token(sub="5d1c7c0e", preferred_username="admin"), "payroll"), "the provider's admin is a super user")
 

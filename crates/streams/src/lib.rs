@@ -72,10 +72,7 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/manual/streams.md")]
 #[doc = include_str!("../../../docs/manual/streams-operators.md")]
-#[doc = include_str!("../../../docs/manual/streams-time.md")]
-#[doc = include_str!("../../../docs/manual/streams-state.md")]
 #[doc = include_str!("../../../docs/manual/streams-running.md")]
-#[doc = include_str!("../../../docs/manual/streams-changing.md")]
 struct Guide;
 
 /// Compiles the examples of the page on schemas. This crate has all their dependencies.

@@ -668,14 +668,14 @@ fn fill(metrics: &Metrics, pending: &mut PendingProduce, scratch: &mut Scratch) 
     }
 }
 
-/// What was refused at once is counted already; what fails after it was appended is counted here.
-/// `told`: the answer to another, in which no record was at fault.
 /// Where a failover has ended the copied records, unless the batch is transactional. The log knows whether its producer has written below.
 #[cold]
 fn failover_end(node: &crate::cluster::NodeContext, partition: &Partition, header: &BatchHeader) -> Option<Offset> {
     node.image().failover_end(partition.topic_id, partition.index).filter(|_| !header.is_transactional())
 }
 
+/// What was refused at once is counted already; what fails after it was appended is counted here.
+/// `told`: the answer to another, in which no record was at fault.
 fn tell(metrics: &Metrics, item: &mut Item, acks: i16, told: &mut PartitionProduceResponse) {
     let refused = |error: ErrorCode| (error.code(), -1, -1, -1);
     let failed = |error| {

@@ -458,7 +458,6 @@ impl Connection {
         }
     }
 
-    /// Handles a request that follows the login on a broker listener, and counts it in the client table.
     /// `range` is where the request lies in the received bytes.
     fn push_produce(&mut self, pending: Box<produce::PendingProduce>, range: Range<usize>) -> Result<(), End> {
         let is_fenced = pending.is_fenced();
@@ -472,6 +471,7 @@ impl Connection {
         Ok(())
     }
 
+    /// Handles a request that follows the login on a broker listener, and counts it in the client table.
     async fn handle_client_frame(&mut self, frame: &[u8]) -> Result<(), End> {
         let Head { key, version, client_id, body, .. } = Head::parse(frame)?;
         let now = self.node.monotonic();

@@ -8,7 +8,7 @@ install_packages() {
     [ "$EUID" -eq 0 ] || apt=(sudo "${apt[@]}")
     local cache=${TEST_CACHE:-$HOME/.cache/milena}
     mkdir -p "$cache"
-    # Checks in other lanes install too; see `installing` in tests/compat/packages.py.
+    # Checks in other lanes install too; see `installing` in tests/rig/packages.py.
     apt=(flock "$cache/install.lock" "${apt[@]}")
     echo "installing $*"
     "${apt[@]}" update && "${apt[@]}" install -y --no-install-recommends "$@" >/dev/null

@@ -9,7 +9,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "compat" / "mixed"))
 import rolling
-from behaviour import Suite, check, fresh, same, until
+from rig.behaviour import Suite, check, fresh, same, until
 
 Settings = dict[str, dict[str, str]]
 

@@ -9,9 +9,7 @@ import tempfile
 from pathlib import Path
 
 import confluent_kafka
-
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "compat"))
-import broker  # noqa: E402
+from rig import broker
 
 DATA = Path(__file__).resolve().parent.parent / "outside" / "tests" / "client"
 PARTITIONS = 7

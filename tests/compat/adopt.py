@@ -23,8 +23,8 @@ import sys
 import tempfile
 import time
 
-import reference_kafka
-from broker import free_port, listens
+from rig import reference_kafka
+from rig.broker import free_port, listens
 
 TOPIC, PARTITIONS, RECORD = "filled", 4, 1024
 # One partition, which gets one record of each new producer.

@@ -19,8 +19,8 @@ import subprocess
 import sys
 import tempfile
 
-import reference_kafka
-from broker import free_port, listens
+from rig import reference_kafka
+from rig.broker import free_port, listens
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 RECORDS = 4000

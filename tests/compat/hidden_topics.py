@@ -6,9 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-import reference_kafka
-from broker import free_port
-from rig import until
+from rig import reference_kafka, until
+from rig.broker import free_port
 
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nallow.everyone.if.no.acl.found=true\n"
 COMMANDS = ["status", "can-stop 1 --allow-downtime", "rebalance --dry-run", "rolling-restart --nodes 1 --allow-downtime --dry-run -- true"]

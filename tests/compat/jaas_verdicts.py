@@ -16,9 +16,8 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import reference_kafka
-from broker import Milena, free_port
-from rig import is_open, until
+from rig import is_open, reference_kafka, until
+from rig.broker import Milena, free_port
 from verdicts import call
 
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule"

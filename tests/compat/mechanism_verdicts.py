@@ -19,10 +19,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-import reference_kafka
-from broker import Milena, free_port
 from jaas_verdicts import PLAIN, SCRAM, Listener, Setup, wait_until_open
-from rig import until
+from rig import reference_kafka, until
+from rig.broker import Milena, free_port
 from verdicts import OAUTH, RSA, call
 
 HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}

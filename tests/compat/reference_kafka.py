@@ -7,15 +7,11 @@
     reference_kafka.py tool NAME [ARG]...           run a tool, such as kafka-topics
 """
 import os
-import select
-import shlex
 import signal
-import subprocess
 import sys
 from pathlib import Path
 
-from broker import free_port, listens
-from packages import JAVA, class_path
+from rig.reference_kafka import format_node, java, start, stop
 
 TOOLS = {
     "kafka-consumer-groups": "consumer.group.ConsumerGroupCommand",
@@ -25,59 +21,6 @@ TOOLS = {
     "kafka-producer-perf-test": "ProducerPerformance",
     "kafka-topics": "TopicCommand",
 }
-TIMEOUT_SECONDS = 120
-
-
-def install() -> str:
-    """Downloads the jars if they are missing, and returns the command line that runs this script."""
-    java()
-    return shlex.join([sys.executable, __file__])
-
-
-def java(*arguments: str | Path) -> list[str]:
-    jars = ":".join(class_path(package, JAVA) for package in ("kafka-tools", "kafka_2.13"))
-    return ["java", "-Xmx768m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", jars, *map(str, arguments)]
-
-
-def format_node(node: Path, port: int) -> None:
-    address, controller = f"127.0.0.1:{port}", f"127.0.0.1:{free_port()}"
-    options = {
-        "process.roles": "broker,controller",
-        "node.id": "1",
-        "listeners": f"PLAINTEXT://{address},CONTROLLER://{controller}",
-        "controller.listener.names": "CONTROLLER",
-        "controller.quorum.voters": f"1@{controller}",
-        "log.dirs": str(node / "data"),
-        "offsets.topic.replication.factor": "1",
-        "transaction.state.log.replication.factor": "1",
-        "transaction.state.log.min.isr": "1",
-        "share.coordinator.state.topic.replication.factor": "1",
-        "share.coordinator.state.topic.min.isr": "1",
-        "group.initial.rebalance.delay.ms": "0",
-    }
-    node.mkdir(parents=True)
-    (node / "address").write_text(address)
-    properties = node / "server.properties"
-    properties.write_text("".join(f"{name}={value}\n" for name, value in options.items()))
-    subprocess.run(java("kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", properties), check=True)
-
-
-def start(node: Path) -> None:
-    with open(node / "server.log", "a") as log:
-        process = subprocess.Popen(java("kafka.Kafka", node / "server.properties"), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    (node / "pid").write_text(str(process.pid))
-    if not listens(process, (node / "address").read_text(), TIMEOUT_SECONDS):
-        process.kill()
-        sys.exit(f"Kafka did not start:\n{(node / 'server.log').read_text()}")
-
-
-def stop(node: Path, how: signal.Signals) -> None:
-    process = os.pidfd_open(int((node / "pid").read_text()))
-    signal.pidfd_send_signal(process, how)
-    exited, _, _ = select.select([process], [], [], TIMEOUT_SECONDS)
-    if not exited:
-        signal.pidfd_send_signal(process, signal.SIGKILL)
-        sys.exit(f"Kafka did not stop within {TIMEOUT_SECONDS} s")
 
 
 def main() -> None:

@@ -14,8 +14,8 @@ import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from broker import REPOSITORY, Milena, free_port
-from packages import JAVA, class_path
+from rig.broker import REPOSITORY, Milena, free_port
+from rig.packages import JAVA, class_path
 
 STORES = REPOSITORY / "crates/security/tests/stores"
 # The identity provider signs with the test certificate's RSA key.

@@ -27,9 +27,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import ModuleType
 
-import packages
-import reference_kafka
-from broker import free_port
+from rig import packages, reference_kafka
+from rig.broker import free_port
 
 # Three batches fill a segment. A full topic has closed segments at offsets 0, 15 and 30, and an active one with offsets 45 to 49.
 SEGMENT_BYTES = 1 << 20
@@ -180,7 +179,7 @@ def append(address: str, topic: str, records: bytes) -> int:
 @functools.cache
 def tool_runner() -> ModuleType:
     """Imports tools/run, which runs Kafka's tools in one JVM."""
-    directory = packages.HERE / "tools"
+    directory = packages.COMPAT / "tools"
     sys.path.append(str(directory))
     loader = importlib.machinery.SourceFileLoader("tool_runner", str(directory / "run"))
     spec = importlib.util.spec_from_loader(loader.name, loader)

@@ -23,8 +23,8 @@ import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-import reference_kafka
-from broker import REPOSITORY, Milena, free_port
+from rig import reference_kafka
+from rig.broker import REPOSITORY, Milena, free_port
 from security import base64url
 
 CERTIFICATES = REPOSITORY / "crates/security/tests/certificates"

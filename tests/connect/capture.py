@@ -10,7 +10,8 @@ from typing import Any
 
 import column_types
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres, certificates
-from servers import DIRECT, Site, broker, stop, until
+from rig import broker
+from rig.servers import DIRECT, Site, stop, until
 
 ITEMS, LABELS = 750, 450
 # A table without a key is copied in one transaction, which must last long enough for a kill to hit it.

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from capture import Pipeline, series
 from databases import Database, MariaDb, Postgres
 from postgres_features import Postgres17, offsets, wait_for, wait_for_stream
-from servers import Site, broker, stop, until
+from rig import broker
+from rig.servers import Site, stop, until
 
 OUTBOX = {"transforms": "outbox", "transforms.outbox.type": "io.debezium.transforms.outbox.EventRouter"}
 TEXT = {"key.converter": "StringConverter", "value.converter": "StringConverter"}

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from capture import Pipeline
 from capture_changes import Postgres18, capture, rows, run
 from databases import USER, MariaDb, MySql, Postgres
-from servers import Site, until
+from rig.servers import Site, until
 
 
 def wait_for_warnings(pipeline: Pipeline, patterns: Iterable[str]) -> None:

@@ -5,7 +5,7 @@ import subprocess
 from formats import committed
 from mirror_cases import FLOW
 from objects import Seaweed
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 S3, PARTITIONER = "io.confluent.connect.s3", "io.confluent.connect.storage.partitioner"
 JSON = {"value.converter": "org.apache.kafka.connect.json.JsonConverter", "value.converter.schemas.enable": "false"}

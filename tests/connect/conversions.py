@@ -1,7 +1,7 @@
 """Sends the same data through converters and transforms, whose output must be the same on Java Connect and on Milena's."""
 import json
 
-from servers import SINK, SOURCE, Rest, Site, until
+from rig.servers import SINK, SOURCE, Rest, Site, until
 
 JSON = "org.apache.kafka.connect.json.JsonConverter"
 SOURCE_STEPS: list[tuple[str, dict[str, str]]] = [

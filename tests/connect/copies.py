@@ -11,7 +11,8 @@ from capture_reports import wait_for_warnings
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
 from formats import committed
 from output_versions import commit_without_stamp, store
-from servers import Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import Rest, Site, stop, until
 from sink_cases import produce, wait_for_rows
 from sink_exactness import decimal, named, nested, timestamp
 

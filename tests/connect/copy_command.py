@@ -15,7 +15,8 @@ from urllib.parse import quote
 import column_types
 from capture import Pipeline, kinds_of
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
-from servers import DIRECT, TIMEOUT_SECONDS, Site, broker, stop, until
+from rig import broker
+from rig.servers import DIRECT, TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
 

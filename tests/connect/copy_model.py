@@ -12,7 +12,7 @@ from collections.abc import Callable
 from capture import Pipeline
 from copies import SIGNALS, change_the_key, copy_again, migrate_while_stopped, start_copy
 from databases import Database, MariaDb, MySql, Postgres
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 from sink_cases import wait_for_rows
 from table_readers import Reader, Rows
 from tables import by_id, metadata, new_lake, start

@@ -9,7 +9,7 @@ from capture import series
 from copy_command import Copy, allow_snapshots
 from copy_status import hold
 from databases import Database, MariaDb, MySql, Postgres
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 from table_readers import Reader
 
 QUICK = ("--source-option", "repair.delay.ms=200")

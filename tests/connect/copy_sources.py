@@ -13,7 +13,7 @@ from capture_changes import Postgres18
 from copy_command import Copy, allow_snapshots, url
 from copy_repairs import QUICK, assert_equal
 from databases import PASSWORD, Database, MariaDb, MySql, Postgres
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
 NAMES = ["用户", "订单", "Orders", "orders", "a.b", "a b"]

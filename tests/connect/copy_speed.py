@@ -7,7 +7,8 @@ import debezium
 from copies import sink_login
 from databases import Postgres
 from postgres_switch import cost
-from servers import JAVA_CLASSES, Site, packages, stop, until
+from rig import packages
+from rig.servers import JAVA_CLASSES, Site, stop, until
 
 ROWS = 100_000
 # The sink of `debezium.VERSION` is not on Maven Central, and both connectors must have the same version.

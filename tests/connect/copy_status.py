@@ -10,7 +10,7 @@ from pathlib import Path
 
 from copy_command import Copy, url
 from databases import PASSWORD, Database, MariaDb, Postgres
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"

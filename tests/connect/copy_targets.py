@@ -11,7 +11,7 @@ from copy_command import Copy, url
 from copy_repairs import QUICK, STAGES, assert_equal
 from copy_status import hold
 from databases import Database, MariaDb, Postgres, for_each
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
 SLOTS = "SELECT slot_name FROM pg_replication_slots UNION SELECT pubname FROM pg_publication"

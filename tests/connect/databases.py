@@ -9,7 +9,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from pathlib import Path
 
-from servers import Site, broker, packages, until
+from rig import broker, packages
+from rig.servers import Site, until
 
 # The quotes and the space must survive connection strings.
 USER, PASSWORD = "capture", "it's a \"secret\""

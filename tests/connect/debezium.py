@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from servers import JAVA_CLASSES, Rest, Site, packages
+from rig import packages
+from rig.servers import JAVA_CLASSES, Rest, Site
 
 VERSION = "3.7.1.Final"
 JSON_CONVERTER = "org.apache.kafka.connect.json.JsonConverter"

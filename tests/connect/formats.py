@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from objects import Directory, Seaweed
-from servers import Rest, Site, packages, stop, until
+from rig import packages
+from rig.servers import Rest, Site, stop, until
 
 PYARROW, AVRO = "pyarrow==26.0.1", "avro==1.12.2"
 DUCKDB = "duckdb==2.0.1"

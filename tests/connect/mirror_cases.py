@@ -4,7 +4,8 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from servers import Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import Rest, Site, stop, until
 
 TOPICS = ("", "offset-syncs.topic.", "checkpoints.topic.", "config.storage.", "offset.storage.", "status.storage.")
 FLOW: dict[str, object] = {"clusters": "a, b", "a->b.enabled": "true", "emit.heartbeats.enabled": "false", "session.timeout.ms": 6000}

@@ -8,7 +8,7 @@ from typing import Any
 
 from capture import Pipeline, while_stopped
 from databases import USER, Database, MariaDb, MySql
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 ACCOUNT = f"{USER}@'127.0.0.1'"
 UNLOCKED = {"snapshot.locking.mode": "none"}

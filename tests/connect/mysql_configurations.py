@@ -5,7 +5,7 @@ import json
 from capture import Pipeline
 from databases import PASSWORD, USER, MySql
 from mysql_capture import ACCOUNT
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 from sink_cases import CONFLUENT, wait_for_rows
 
 Options = dict[str, object]

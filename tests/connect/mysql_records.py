@@ -10,7 +10,7 @@ from databases import MariaDb, MySql
 from mysql_capture import ACCOUNT
 from mysql_cases import CASES
 from postgres_records import describe
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 # The members whose values depend on the run. Only whether they are null is compared.
 PLACES = re.compile(r'"(gtid|pos|thread)":("[^"]*"|\d+)|"(id)":"(?:[0-9a-f-]{36}:\d+|0-1-\d+)"')

@@ -10,7 +10,7 @@ import debezium
 from capture import Pipeline
 from databases import Database, MariaDb, MySql
 from mysql_capture import ACCOUNT, UNLOCKED, series, wait_for_stream
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 ROWS, BULK_ROWS = 3000, 10_000
 # The key is not in table order, has a default, and orders its text by a collation.

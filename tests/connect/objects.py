@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping
 from typing import Protocol
 from xml.etree import ElementTree
 
-from servers import DIRECT, Rest, Site, broker, seaweed, stop, until
+from rig import broker, seaweed
+from rig.servers import DIRECT, Rest, Site, stop, until
 
 KEY_ID, SECRET_KEY, BUCKET = "sink", "sink-secret", "lake"
 KILLS, RECORDS_PER_HOUR = 4, 2000

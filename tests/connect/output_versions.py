@@ -7,7 +7,8 @@ from pathlib import Path
 from capture import Pipeline
 from databases import PASSWORD, USER, Postgres
 from formats import committed
-from servers import Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import Rest, Site, stop, until
 from sink_cases import produce, struct, wait_for_rows
 from sink_exactness import decimal
 

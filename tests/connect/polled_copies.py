@@ -8,7 +8,8 @@ from collections.abc import Callable
 from capture import Pipeline
 from databases import PASSWORD, USER, MySql, Postgres
 from polling import BY_ID, BY_TIME, create, expect, first, poll
-from servers import Site, broker, stop, until
+from rig import broker
+from rig.servers import Site, stop, until
 from sink_cases import CONFLUENT, wait_for_rows
 
 

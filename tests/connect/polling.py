@@ -16,7 +16,7 @@ from typing import Any
 from capture import Pipeline
 from capture_changes import Postgres18
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
-from servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 
 SOURCE = "io.confluent.connect.jdbc.JdbcSourceConnector"
 BY_ID: dict[str, object] = {"mode": "incrementing", "incrementing.column.name": "id"}

@@ -13,7 +13,8 @@ from capture import Pipeline, while_stopped
 from databases import USER, Postgres
 from postgres_records import postgres_record, postgres_records
 from postgres_switch import SIGNALS, postgres_incremental, postgres_speed, postgres_takeover
-from servers import Site, broker, packages, stop, until
+from rig import broker, packages
+from rig.servers import Site, stop, until
 
 
 def wait_for(pipeline: Pipeline, table: str, expected: str) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import debezium
 from databases import Postgres
 from postgres_cases import CASES
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 RECORDED = Path(__file__).resolve().parent / "postgres_records.jsonl"
 # The members whose values depend on the run.

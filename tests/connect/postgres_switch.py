@@ -13,7 +13,7 @@ from typing import Any
 import debezium
 from capture import Pipeline
 from databases import Postgres
-from servers import Rest, Site, stop, until
+from rig.servers import Rest, Site, stop, until
 
 PLACEHOLDER = "__debezium_unavailable_value"
 SIGNALS = "CREATE TABLE signals (id varchar(64) PRIMARY KEY, type varchar(32) NOT NULL, data varchar(2048))"

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from servers import packages
+from rig import packages
 
 HERE = Path(__file__).resolve().parent
 GOLDEN = HERE.parent.parent / "crates/connect-database/src/transform/debezium.jsonl"

@@ -22,7 +22,8 @@ import recorded_cases as cases
 from databases import PASSWORD, USER
 from formats import PYARROW, python_with
 from postgres_records import ManySlots
-from servers import DIRECT, Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import DIRECT, Rest, Site, stop, until
 
 RECORDED = Path(__file__).resolve().parent / "recorded"
 RELEASES = ["19791f09", "afcace05"]

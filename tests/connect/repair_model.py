@@ -15,7 +15,8 @@ from dataclasses import dataclass
 
 from copy_command import Copy, allow_snapshots
 from databases import Database, MariaDb, MySql, Postgres
-from servers import Site, broker
+from rig import broker
+from rig.servers import Site
 from table_readers import Reader
 
 VALUES = {"int": ["0", "-5", "70000"], "bigint": ["1", str(2**40)], "varchar(40)": ["''", "'007'", "'it''s'"]}

@@ -5,7 +5,8 @@ from pathlib import Path
 from copy_command import Copy
 from copy_repairs import QUICK
 from databases import Postgres
-from servers import Rest, Site, broker, packages, until
+from rig import broker, packages
+from rig.servers import Rest, Site, until
 from table_readers import ICEBERG, Reader
 
 HERE = Path(__file__).resolve().parent

@@ -3,7 +3,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from servers import SINK, SOURCE, Rest, until
+from rig.servers import SINK, SOURCE, Rest, until
 
 # Their members are options or loggers, which differ between the two.
 OPEN_OBJECTS = {"task_config", "loggers"}

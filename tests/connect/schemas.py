@@ -4,7 +4,8 @@ from collections.abc import Callable
 
 from capture import Pipeline
 from databases import Postgres
-from servers import Site, broker, stop
+from rig import broker
+from rig.servers import Site, stop
 
 TABLE = """CREATE TABLE orders (id int PRIMARY KEY, note text DEFAULT 'none', price numeric(12, 2), day date, at timestamp, tags jsonb,
     blob bytea, small smallint, paid boolean NOT NULL DEFAULT false)"""

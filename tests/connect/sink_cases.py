@@ -7,7 +7,7 @@ from typing import Any
 
 from capture import Pipeline
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 
 Column = tuple[dict[str, Any], object]
 CONFLUENT = "io.confluent.connect.jdbc.JdbcSinkConnector"

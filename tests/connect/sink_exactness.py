@@ -11,7 +11,7 @@ from typing import Any
 
 from capture import Pipeline
 from databases import Database, MariaDb, MySql, Postgres
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 from sink_cases import TOLERANT, Column, produce, struct, wait_for_rows
 
 EPOCH = datetime(1970, 1, 1)

@@ -14,7 +14,8 @@ from pathlib import Path
 from copy_command import Copy, allow_snapshots
 from copy_repairs import STAGES
 from databases import USER, Database, MariaDb, Postgres
-from servers import Site, broker, stop, until
+from rig import broker
+from rig.servers import Site, stop, until
 from stored_state import BROKER, SAMPLES, WAREHOUSE
 from table_readers import Reader
 

@@ -8,7 +8,8 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from servers import SINK, SOURCE, Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import SINK, SOURCE, Rest, Site, stop, until
 from table_readers import Reader, Rows
 from tables import await_rows, line, produce, sample
 

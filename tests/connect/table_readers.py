@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from formats import python_with
-from servers import Site, packages
+from rig import packages
+from rig.servers import Site
 
 HERE = Path(__file__).resolve().parent
 # DuckDB downloads its extensions, so they come from packages that have them for this version.

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from formats import python_with
 from postgres_switch import cost
-from servers import Rest, Site, broker, stop, until
+from rig import broker
+from rig.servers import Rest, Site, stop, until
 from table_readers import REQUIREMENTS, Reader
 from tables import new_lake, summary
 

@@ -17,7 +17,8 @@ from typing import Any
 
 from databases import PASSWORD, USER, Postgres
 from objects import distinct_ports, fetch
-from servers import TIMEOUT_SECONDS, Rest, Site, broker, seaweed, stop, until
+from rig import broker, seaweed
+from rig.servers import TIMEOUT_SECONDS, Rest, Site, stop, until
 from table_readers import Reader, Rows, Spark
 
 MANUAL = Path(__file__).resolve().parents[2] / "docs" / "manual" / "iceberg.md"

@@ -19,7 +19,8 @@ from capture import Pipeline
 from capture_changes import Postgres18, capture
 from databases import USER, Database, MariaDb, MySql, Postgres
 from formats import AVRO, DUCKDB, PYARROW, python_with
-from servers import Site, broker, stop, until
+from rig import broker
+from rig.servers import Site, stop, until
 from sink_cases import produce
 
 CONVERTERS = ("Json", "Avro", "Protobuf", "JsonSchema")

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from capture import Pipeline
 from copies import SIGNALS, copy_again, sink_login
 from databases import PASSWORD, USER, Postgres
-from servers import Site, broker, stop, until
+from rig import broker
+from rig.servers import Site, stop, until
 
 
 def name_a_table_until_it_is_copied(pipeline: Pipeline) -> None:

@@ -14,7 +14,7 @@ from capture import Pipeline
 from copy_command import Copy
 from copy_repairs import QUICK, STAGES, stages
 from databases import MariaDb, Postgres
-from servers import Site, stop, until
+from rig.servers import Site, stop, until
 from table_readers import Reader
 
 

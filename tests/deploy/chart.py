@@ -7,9 +7,9 @@ from pathlib import Path
 
 from installs import get, run
 from kubernetes import CORE, HOST, NAMESPACE, ControlPlane, Kubelet
-from launch import REPOSITORY, succeeds
 from pods import TOOLS, Engine, image, published
-from support import check, wait_for
+from rig.cluster.launch import REPOSITORY, succeeds
+from rig.cluster.support import check, wait_for
 
 CHART = REPOSITORY / "deploy/helm/milena"
 HELM = TOOLS / "bin/helm"

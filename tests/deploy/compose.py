@@ -13,10 +13,10 @@ from typing import Any
 
 from image import register_schema
 from installs import get, run
-from launch import REPOSITORY
 from podman import IMAGE, ULIMITS, Container, Engine
 from pods import TOOLS
-from support import check, wait_for
+from rig.cluster.launch import REPOSITORY
+from rig.cluster.support import check, wait_for
 
 # Set COMPOSE_FILES to a directory to try other files.
 FILES = Path(os.environ.get("COMPOSE_FILES", Path(__file__).with_name("compose-files")))

@@ -5,9 +5,9 @@ import urllib.request
 from pathlib import Path
 
 from installs import get, run
-from launch import REPOSITORY
 from podman import Container, Engine
-from support import check, wait_for
+from rig.cluster.launch import REPOSITORY
+from rig.cluster.support import check, wait_for
 
 OWN, CONFLUENT, BITNAMI = "/var/lib/milena", "/var/lib/kafka/data", "/bitnami/kafka"
 

@@ -8,8 +8,8 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-from launch import REPOSITORY, succeeds
-from support import check, wait_for
+from rig.cluster.launch import REPOSITORY, succeeds
+from rig.cluster.support import check, wait_for
 
 RECORDS = "one\ntwo\n"
 

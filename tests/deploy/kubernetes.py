@@ -13,7 +13,7 @@ from typing import Any
 
 from installs import get, run
 from pods import ENTRYPOINT, TOOLS, Container, Engine, Process
-from support import wait_for
+from rig.cluster.support import wait_for
 
 # The bridge's address, which is the host IP of every pod.
 HOST = "10.77.0.254"

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from installs import run
-from launch import REPOSITORY, packages
-from support import check, wait_for
+from rig.cluster.launch import REPOSITORY, packages
+from rig.cluster.support import check, wait_for
 
 BASE = "docker.io/library/debian:bookworm-slim"
 IMAGE = "docker.io/library/milena:latest"

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from installs import run
-from launch import REPOSITORY, packages
-from network import Bridged
+from rig.cluster.launch import REPOSITORY, packages
+from rig.cluster.network import Bridged
 
 TOOLS = packages.CACHE / "deploy-tools-2"
 INSTRUCTIONS = [line.partition(" ") for line in (REPOSITORY / "Dockerfile").read_text().splitlines()]

@@ -4,9 +4,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from launch import REPOSITORY, packages
 from podman import IMAGE, Engine
-from support import check
+from rig.cluster.launch import REPOSITORY, packages
+from rig.cluster.support import check
 
 PYTHON = ["testcontainers==4.15.0", "confluent-kafka==2.12.2", "packaging"]
 NODE = ["@testcontainers/kafka@12.2.0", "kafkajs@2.2.4"]

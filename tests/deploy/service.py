@@ -3,7 +3,7 @@ import shlex
 from pathlib import Path
 
 from podman import SYSTEMD_IMAGE, Container, Engine
-from support import check, wait_for
+from rig.cluster.support import check, wait_for
 
 FILE = "/etc/milena/server.properties"
 READ = "milena consume orders --from-beginning --to-end"

@@ -3,8 +3,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from broker import free_port, listens
-from packages import install
+from rig.broker import free_port, listens
+from rig.packages import install
 
 REALM = "TEST.LOCAL"
 

@@ -3,19 +3,16 @@ import contextlib
 import json
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "compat"))
-import broker  # noqa: E402
-import packages  # noqa: E402
-import rig  # noqa: E402
+import rig
+from rig import broker, packages
 
+HERE = Path(__file__).resolve().parent
 TIMEOUT_SECONDS = 300
 JVM = ["java", "-Xmx400m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir=."]
 INTERNAL_TOPICS = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]

@@ -3,13 +3,11 @@
 import json
 import shlex
 import subprocess
-import sys
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "connect"))
-from servers import SINK, Site, broker, packages, stop, until  # noqa: E402
+from rig import broker, packages
+from rig.servers import SINK, Site, stop, until
 
 __all__ = ["SINK", "Commands", "Site", "broker", "packages", "stop", "until"]
 

@@ -3,8 +3,7 @@ import shlex
 import shutil
 from pathlib import Path
 
-import packages
-import reference_kafka
+from rig import packages, reference_kafka
 
 
 def write_script(path: Path, command: str) -> None:

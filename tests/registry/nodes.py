@@ -2,12 +2,10 @@
 
 import json
 import subprocess
-import sys
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "connect"))
-from servers import Rest, Site, broker, packages, until  # noqa: E402
+from rig import broker, packages
+from rig.servers import Rest, Site, until
 
 __all__ = ["Node", "Rest", "Site", "broker", "call", "packages", "until", "wait_until_ready"]
 

@@ -7,8 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "connect"))
-from servers import Rest, Site, broker, until
+from rig import broker
+from rig.servers import Rest, Site, until
 
 
 def avro(*fields: str) -> dict[str, object]:

@@ -2,16 +2,14 @@
 import contextlib
 import re
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-ROOT = Path(__file__).resolve().parents[2]
-sys.path.append(str(ROOT / "tests/connect"))
-from servers import Site  # noqa: E402
+from rig.servers import Site
 
+ROOT = Path(__file__).resolve().parents[2]
 # The broker's options are in the reference. These components name theirs in the code that reads them.
 CONFIGURED = ["client", "streams", "connect*", "console", "http-proxy", "registry", "schema", "security"]
 NO_USER_VARIABLE = re.compile(r"KAFKA_PRODUCE|KAFKA_STORAGE_ERROR|MILENA_COMMIT|MILENA_TEST_\w+")

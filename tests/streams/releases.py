@@ -6,8 +6,8 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from packages import CACHE
-from workspace import ROOT, TARGET, profiles
+from rig.packages import CACHE
+from rig.workspace import ROOT, TARGET, profiles
 
 # The first numbered its repartition topics by their position in the topology.
 RELEASES = ["4419ac80", "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a"]

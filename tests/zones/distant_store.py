@@ -8,11 +8,11 @@ from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from network import Loopback
-from nodes import Milena
+from rig.cluster.bucket import Bucket
+from rig.cluster.network import Loopback
+from rig.cluster.nodes import Milena
+from rig.cluster.support import Context
 from site_of_zones import STORE_ADDRESS, Zones
-from support import Context
-from tiering import Bucket
 
 
 class DistantStore:

@@ -9,8 +9,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-import packages
-from rig import until
+from rig import packages, until
 from site_of_zones import ADDRESSES, Cluster, Zones, end, shell
 
 HERE = Path(__file__).resolve().parent

@@ -5,14 +5,11 @@ Every behaviour runs the program itself and looks at what it printed.
 """
 import json
 import os
-import pathlib
 import subprocess
-import sys
 import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from behaviour import Suite, behaviour, check, fresh, main, same  # noqa: E402
+from rig.behaviour import Suite, behaviour, check, fresh, main, same
 
 LIMIT = 30
 

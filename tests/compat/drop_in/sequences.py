@@ -11,11 +11,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-import reference_kafka
-from behaviour import until
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
-from rig import free_port, listens, start
+from rig import free_port, listens, reference_kafka, start
+from rig.behaviour import until
 
 LIMIT_SECONDS = 90
 # Keeps the consumers' first rebalance short. Kafka's sample configuration has it too.

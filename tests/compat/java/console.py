@@ -4,12 +4,9 @@
 Takes the class path of Kafka's tools in CONSOLE_CLASSPATH.
 """
 import os
-import pathlib
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from behaviour import Suite, behaviour, check, fresh, main, same  # noqa: E402
+from rig.behaviour import Suite, behaviour, check, fresh, main, same
 
 # A Java program that starts beside three others on two cores needs seconds before its first request.
 LIMIT = 60

@@ -13,13 +13,10 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from behaviour import Suite, behaviour, check, fresh, main, same, until  # noqa: E402
-
-import confluent_kafka as ck  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+import confluent_kafka as ck
+from confluent_kafka.admin import AdminClient, NewTopic
+from rig.behaviour import Suite, behaviour, check, fresh, main, same, until
 
 PARTITIONS = 6
 SETTINGS = {"auto.offset.reset": "earliest", "enable.auto.commit": "false"}

@@ -1,4 +1,4 @@
-// The KafkaJS consumers of tests/system/cluster/live_seeks.py, which describes their input and output: seeker.mjs BOOTSTRAP.
+// The KafkaJS consumers of tests/system/cluster/scenarios/live_seeks.py, which describes their input and output: seeker.mjs BOOTSTRAP.
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import kafkajs from "kafkajs";

@@ -4,15 +4,11 @@
 Runs in the environment of `requirements.txt`, which `run` makes.
 """
 import collections
-import pathlib
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from behaviour import Suite, behaviour, check, fresh, main, numbered, one_for_all, same, until  # noqa: E402
-
-import confluent_kafka as ck  # noqa: E402
-from confluent_kafka.admin import AdminClient, NewTopic  # noqa: E402
+import confluent_kafka as ck
+from confluent_kafka.admin import AdminClient, NewTopic
+from rig.behaviour import Suite, behaviour, check, fresh, main, numbered, one_for_all, same, until
 
 TIMEOUT = 20
 

@@ -5,23 +5,19 @@ Runs in the environment of `requirements.txt`, which `run` makes.
 """
 import collections
 import functools
-import pathlib
-import sys
 import threading
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from behaviour import Suite, behaviour, check, fresh, main, numbered, one_for_all, same, until  # noqa: E402
-
-import kafka  # noqa: E402
-from kafka import errors  # noqa: E402
-from kafka.admin import ConfigResource, KafkaAdminClient, OffsetSpec  # noqa: E402
-from kafka.consumer.subscription_state import ConsumerRebalanceListener  # noqa: E402
-from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor  # noqa: E402
-from kafka.coordinator.assignors.range import RangePartitionAssignor  # noqa: E402
-from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor  # noqa: E402
-from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor  # noqa: E402
-from kafka.structs import OffsetAndMetadata, TopicPartition  # noqa: E402
+import kafka
+from kafka import errors
+from kafka.admin import ConfigResource, KafkaAdminClient, OffsetSpec
+from kafka.consumer.subscription_state import ConsumerRebalanceListener
+from kafka.coordinator.assignors.cooperative_sticky import CooperativeStickyAssignor
+from kafka.coordinator.assignors.range import RangePartitionAssignor
+from kafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
+from kafka.coordinator.assignors.sticky.sticky_assignor import StickyPartitionAssignor
+from kafka.structs import OffsetAndMetadata, TopicPartition
+from rig.behaviour import Suite, behaviour, check, fresh, main, numbered, one_for_all, same, until
 
 TIMEOUT = 20
 

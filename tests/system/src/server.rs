@@ -31,7 +31,7 @@ pub struct Server {
 /// A free port of 127.0.0.1, reserved until this process exits.
 ///
 /// The port is below the ephemeral range, so the kernel gives it to no other socket. An abstract Unix socket with its number excludes
-/// other tests, also those that call `free_port` in `tests/compat/rig`.
+/// other tests, also those that call `free_port` in `tests/rig`.
 pub fn free_address() -> Result<SocketAddr> {
     const PORTS: Range<u16> = 10_000..20_000;
     // Successive processes start at different ports, because the last one's connections may linger.

@@ -78,7 +78,7 @@ const VALIDATION: Gate = Gate {
     releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
 };
 
-/// Every gated feature. `tests/system/cluster/releases.py` starts the earlier releases against each row.
+/// Every gated feature. `tests/system/cluster/scenarios/releases.py` starts the earlier releases against each row.
 pub const GATES: &[Gate] =
     &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS];
 

@@ -1,4 +1,4 @@
-// The franz-go consumers of tests/system/cluster/live_seeks.py, which describes their input and output: seeker BOOTSTRAP.
+// The franz-go consumers of tests/system/cluster/scenarios/live_seeks.py, which describes their input and output: seeker BOOTSTRAP.
 package main
 
 import (

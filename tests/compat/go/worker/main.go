@@ -1,4 +1,4 @@
-// A franz-go worker with default options, for tests/system/cluster/work_queues.py: worker BOOTSTRAP QUEUE.
+// A franz-go worker with default options, for tests/system/cluster/scenarios/work_queues.py: worker BOOTSTRAP QUEUE.
 package main
 
 import (

@@ -1,0 +1,1 @@
+"""The measurements and reports of `bench`, `busy-disk`, `charts`, `everyday`, `headline` and `large`."""

@@ -1,0 +1,1 @@
+"""The scenarios of `run`. `scenarios.py` lists them."""

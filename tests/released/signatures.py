@@ -13,9 +13,11 @@ from pathlib import Path
 
 from names import ROOT, Offer
 
+# "Rust libraries" in docs/reference/upgrading.md offers these packages.
 LIBRARIES = [
-    *("client", "streams", "testkit", "protocol", "schema", "config", "http", "security", "support"),
-    *("connect", "connect-api", "connect-database", "connect-s3", "connect-schema", "connect-iceberg"),
+    *("milena", "milena-client", "milena-streams", "milena-testkit", "milena-protocol", "milena-schema", "milena-config", "milena-http"),
+    *("milena-security", "milena-support", "milena-connect", "milena-connect-api", "milena-connect-database", "milena-connect-s3"),
+    *("milena-connect-schema", "milena-connect-iceberg"),
 ]
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 
@@ -179,9 +181,9 @@ class Libraries:
 
 def offers() -> set[Offer]:
     with tempfile.TemporaryDirectory(prefix="milena-api-") as directory:
-        packages = [f"--package=milena-{name}" for name in (*LIBRARIES, "anchor")]
+        packages = [f"--package={name}" for name in (*LIBRARIES, "milena-anchor")]
         environment = os.environ | {"RUSTDOC": str(Path(__file__).resolve().with_name("rustdoc")), "API_DIRECTORY": directory}
         subprocess.run(["cargo", "test", "--quiet", "--doc", *packages], cwd=ROOT, env=environment, check=True)
-        libraries = Libraries([json.loads(Path(directory, f"milena_{name.replace('-', '_')}.json").read_text()) for name in LIBRARIES])
+        libraries = Libraries([json.loads(Path(directory, f"{name.replace('-', '_')}.json").read_text()) for name in LIBRARIES])
     roots = [Item(crate, crate["root"]) for crate in libraries.crates]
     return {offer for root in roots for offer in libraries.walk(root, root.name)}

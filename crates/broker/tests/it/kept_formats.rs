@@ -145,6 +145,20 @@ async fn a_kept_directory_has_its_acls() {
     assert_eq!(acls.collect::<Vec<_>>(), ["DENY READ PREFIXED TOPIC kept User:bob 10.0.0.1"]);
 }
 
+#[tokio::test]
+async fn a_kept_directory_has_its_work_queue_subnet_and_group_acl() {
+    let os = Os::in_memory();
+    write_all(&os.disk, &files(&Disk::Real.read(&folder().join("access/0.10.0.tar.zst")).unwrap()));
+    let (server, _) = broker(&os, &[OPTIONS[0], AUTHORIZER, ("super.users", "User:ANONYMOUS")]).await;
+    let image = server.broker().image();
+    assert_eq!(image.gates_in_use().map(|gate| gate.title).collect::<Vec<_>>(), ["work queues", "subnets in ACLs"]);
+    let mut acls: Vec<String> = image.acls().iter().map(|(_, acl)| format!("{} {}", acl.principal, acl.host)).collect();
+    acls.sort();
+    assert_eq!(acls, ["Group:payments *", "User:bob 10.0.0.0/8"]);
+    let (_, options) = image.all_configs().find(|(resource, _)| resource.name == "workers").unwrap();
+    assert!(milena_config::group_config::is_work_queue(options));
+}
+
 /// `KEEP_HELD=NAME` writes this build's directory to `golden/formats/held`.
 #[tokio::test]
 async fn a_kept_directory_has_its_held_topic_segments_and_audit_events() {

@@ -22,9 +22,10 @@ pub fn all(root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks only the binary without features.
+/// Checks only the binary: without features, and with those of the README's faster build.
 pub fn minimal(root: &Path) -> Result<()> {
-    check(root, "milena", "")
+    check(root, "milena", "")?;
+    check(root, "milena", "console,registry,tiering,http-proxy")
 }
 
 fn check(root: &Path, package: &str, feature: &str) -> Result<()> {

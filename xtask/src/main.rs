@@ -19,11 +19,13 @@ const USAGE: &str = "usage: cargo xtask <command>
   check CRATE         runs clippy on one crate with the workspace's build
   build               builds all debug binaries with the workspace's build
   build --tests       compiles what `test` runs
+  build --examples    builds the examples with the workspace's build, and prints their directory
   build --optimized-helpers
                       builds the load generator and the Streams examples in release mode, and prints their directory
   fix                 formats the code and updates generated files
   features [--minimal]
-                      checks each crate with no default feature and with each feature alone; --minimal: only the binary with none
+                      checks each crate with no default feature and with each feature alone; --minimal: only the binary, with none
+                      and with those of the README's faster build
   tidy                checks dependencies between crates and layers, names and function lengths
   docs [--check]      generates docs/reference from the message schemas, options and metrics; --check: lists stale pages
   docs --check-facts  lists stale pages among those of the message schemas, which needs no build
@@ -51,17 +53,19 @@ const USAGE: &str = "usage: cargo xtask <command>
   package [--milena FILE]
                       a tarball, a Debian package, a wheel and npm packages of a release build, or of FILE
   package --libraries packages the publishable crates, and builds each from its package
-  checks              lists the checks of tests/checks.toml with their levels
+  checks              lists the checks and commands of tests/checks.toml
   ci [CHECK...]       CI's checks, or only the named ones, on the debug build
-  release-check [CHECK...]
-                      after CI: the further checks, or only the named ones, on a plain release build; a skipped part fails it
+  release-check [CHECK[/PART]...]
+                      after CI: the release checks, or only the named ones, on a plain release build; a skipped part fails it
+  release-check --candidate COMMIT
+                      names the commit from which passes count
   release-check --changed
-                      only the checks that have no recorded pass, or whose files have changed since they passed
+                      only the parts that have no pass from the candidate or a later commit
   release-check --report
-                      prints each check's last verdict, commit and CPU time, and whether --changed would run it
+                      prints each part's last verdict, commit and times, and whether --changed would run it
   release-check --milena FILE [NAME...]
                       the same on a binary that is already built
-  run NAME...         benchmarks, the soak test and fuzzing, by their names in tests/checks.toml, on a plain release build
+  run NAME...         the commands of tests/checks.toml, such as benchmarks, on a plain release build
   release-check --long [NAME...]
                       release-check and then every command of `run`, on the shipped binary
   release             builds the release binary with profile-guided optimization";
@@ -102,6 +106,7 @@ fn run(words: &[&str]) -> Result<()> {
         ["features", "--minimal"] => features::minimal(&root),
         ["build"] => verify::build(&root),
         ["build", "--tests"] => verify::build_tests(&root),
+        ["build", "--examples"] => verify::build_examples(&root),
         ["build", "--optimized-helpers"] => outside::print_optimized_helpers(&root),
         ["compat", "security"] => outside::security(&root),
         ["compat", "storage", rest @ ..] => outside::storage(&root, rest),
@@ -128,6 +133,7 @@ fn run(words: &[&str]) -> Result<()> {
             checks::release_check_of(&root, Path::new(milena), names)
         }
         ["release-check", "--changed"] => checks::release_check_changed(&root),
+        ["release-check", "--candidate", commit] => checks::name_candidate(&root, commit),
         ["release-check", "--report"] => checks::release_report(&root),
         ["release-check", "--long", names @ ..] => checks::release_check_long(&root, names),
         ["release-check", "--short", names @ ..] | ["release-check", names @ ..] => checks::release_check(&root, names),

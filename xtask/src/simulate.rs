@@ -1,14 +1,13 @@
 //! `cargo xtask simulate [SEEDS]`: the crash and cluster simulations. `release-check` runs the `--quick` sample and `--injected-bugs`.
 //!
 //! Seeds that are always the same, then some that are new each time (they are printed, and so is the command that repeats a failure), then
-//! every bug on purpose until it is found. Those take a build of their own: a line in the engine asks for them.
+//! every bug on purpose until it is found. One optimized build, which can inject those bugs, serves all of them.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use crate::command::{cargo, run, target_directory};
-use crate::verify;
 
 /// Seeds of each world that every run has.
 const FIXED: &str = "0..200";
@@ -33,7 +32,7 @@ const JOBS: &str = "2";
 
 /// `fresh`: how many new seeds.
 pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
-    let simulator = optimized(root, "")?;
+    let simulator = optimized(root)?;
     run_seeds(root, &simulator, FIXED)?;
     run_cluster_seeds(root, &simulator, "cluster", FIXED_CLUSTER)?;
     run_cluster_seeds(root, &simulator, "link", FIXED_LINK)?;
@@ -46,10 +45,9 @@ pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
     injected_bugs(root)
 }
 
-/// A fixed sample of the seeds on the test build, without the injected bugs and their separate build.
+/// A fixed sample of the seeds without the injected bugs.
 pub fn quick(root: &Path) -> Result<()> {
-    verify::build(root)?;
-    let simulator = target_directory(root).join("debug/milena-sim");
+    let simulator = optimized(root)?;
     run_seeds(root, &simulator, "0..60")?;
     run_cluster_seeds(root, &simulator, "cluster", 14)?;
     run_cluster_seeds(root, &simulator, "damage", 60)?;
@@ -65,19 +63,19 @@ pub fn quick(root: &Path) -> Result<()> {
 
 /// Runs `count` random seeds in each world. The simulator prints them.
 pub fn random_seeds(root: &Path, count: &str) -> Result<()> {
-    let simulator = optimized(root, "")?;
+    let simulator = optimized(root)?;
     let worlds: [&[&str]; 4] = [&[], &["--world", "cluster"], &["--world", "link"], &["--world", "tier"]];
     worlds.into_iter().try_for_each(|world| run(root, &simulator, &[&["--jobs", JOBS, "--fresh", count], world].concat()))
 }
 
 /// Runs a range of seeds in the single-node worlds.
 pub fn single_node_seeds(root: &Path, seeds: &str) -> Result<()> {
-    run(root, &optimized(root, "")?, &["--jobs", JOBS, "--seeds", seeds])
+    run(root, &optimized(root)?, &["--jobs", JOBS, "--seeds", seeds])
 }
 
 /// Checks that the simulation detects every injected bug.
 pub fn injected_bugs(root: &Path) -> Result<()> {
-    run(root, &optimized(root, "planted")?, &["--jobs", JOBS, "--planted-all"])
+    run(root, &optimized(root)?, &["--jobs", JOBS, "--planted-all"])
 }
 
 fn run_seeds(root: &Path, simulator: &Path, fixed: &str) -> Result<()> {
@@ -94,8 +92,8 @@ fn run_cluster_seeds(root: &Path, simulator: &Path, world: &str, fixed: u64) -> 
     Ok(())
 }
 
-/// Builds the simulator with the `simulation` profile, and returns its path.
-fn optimized(root: &Path, features: &str) -> Result<PathBuf> {
-    cargo(root, &["build", "--quiet", "--profile=simulation", "--package=milena-sim", "--features", features])?;
+/// Builds the simulator with the `simulation` profile, and returns its path. An injected bug is off unless a run asks for it.
+fn optimized(root: &Path) -> Result<PathBuf> {
+    cargo(root, &["build", "--quiet", "--profile=simulation", "--package=milena-sim", "--features=planted"])?;
     Ok(target_directory(root).join("simulation/milena-sim"))
 }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::command::{cargo, own_cargo};
+use crate::command::{cargo, own_cargo, target_directory};
 use crate::one_crate::ANCHOR;
 use crate::test_queue::{self, Job, Program};
 use crate::{codegen, docs, tidy};
@@ -161,6 +161,13 @@ fn sweep_jobs(programs: &[Program], sweeps: &[&str]) -> Result<VecDeque<Job>> {
 /// Builds every binary with the features that the tests use, so that both share their compiled crates.
 pub fn build(root: &Path) -> Result<()> {
     cargo(root, &["build", "--workspace", "--quiet", "--bins"])
+}
+
+/// Builds the examples with the features that the tests use, and prints their directory for a script.
+pub fn build_examples(root: &Path) -> Result<()> {
+    cargo(root, &[&["build", "--quiet", "--examples"], &product_crates()[..]].concat())?;
+    println!("{}", root.join(target_directory(root)).join("debug/examples").display());
+    Ok(())
 }
 
 fn step(name: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {

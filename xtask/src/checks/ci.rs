@@ -27,7 +27,7 @@ struct Run<'a> {
 /// Runs the named checks, or all of CI's if `names` is empty.
 pub fn ci(root: &Path, names: &[&str]) -> Result<()> {
     let table = Table::read(root)?;
-    let checks = table.select(Level::Ci, names)?;
+    let checks = table.select(names)?;
     let began = Instant::now();
     let run = Run { root, table: &table, checks, shell: Shell::new(root)?, deadline: began + TOTAL_LIMIT, milena: None };
     let outcomes = run.all_lanes("$xtask build", keep_binaries);
@@ -69,14 +69,14 @@ impl Run<'_> {
     }
 
     fn run_if_changed(&self, check: &Check) -> Outcome {
-        let command = check.command(Level::Ci).expect("it was selected for CI");
+        let command = &check.ci;
         let Some(own) = &check.inputs else { return self.run_in_time(check, command) };
         let inputs: Vec<&str> = self.table.shared_inputs.iter().chain(own).map(String::as_str).collect();
         run_once(self.root, &check.name, Marker::new(self.root, command, &inputs), || self.run_in_time(check, command))
     }
 
     fn run_in_time(&self, check: &Check, command: &str) -> Outcome {
-        let own_limit = Duration::from_secs(60 * check.minutes.expect("the table requires it in CI"));
+        let own_limit = Duration::from_secs(60 * check.minutes);
         let remaining = self.deadline.saturating_duration_since(Instant::now());
         if remaining.is_zero() {
             return Outcome::new(&check.name, Verdict::NotRun);
@@ -96,13 +96,13 @@ mod tests {
     fn the_second_lane_runs_beside_the_first_and_ends_before_the_checks_that_run_alone() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let table = table(
-            r#"{ name = "self-test-alone", lane = "alone", minutes = 1, ci = 'rm "$target"/checks/self-test-{first,second}.done' },
+            r#"check = [{ name = "self-test-alone", lane = "alone", minutes = 1, ci = 'rm "$target"/checks/self-test-{first,second}.done' },
                { name = "self-test-second", lane = "second", minutes = 1, ci = """cd "$target/checks"
                    until [ -e self-test-first.done ]; do sleep 0.05; done; sleep 0.3; touch self-test-second.done""" },
-               { name = "self-test-first", minutes = 1, ci = 'touch "$target/checks/self-test-first.done"' }"#,
+               { name = "self-test-first", minutes = 1, ci = 'touch "$target/checks/self-test-first.done"' }]"#,
         )
         .unwrap();
-        let checks = table.select(Level::Ci, &[]).unwrap();
+        let checks = table.select(&[]).unwrap();
         let deadline = Instant::now() + Duration::from_secs(60);
         let run = Run { root, table: &table, checks, shell: Shell::without_xtask(root), deadline, milena: None };
         let outcomes = run.all_lanes("true", |_| Ok(PathBuf::from("false")));
@@ -113,11 +113,11 @@ mod tests {
     fn a_hang_in_the_background_fails_the_run_and_so_do_the_checks_that_it_leaves_unrun() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let table = table(
-            r#"{ name = "self-test-hang", lane = "background", minutes = 85, ci = "sleep 600" },
-               { name = "self-test-unrun", lane = "last", minutes = 1, ci = "true" }"#,
+            r#"check = [{ name = "self-test-hang", lane = "background", minutes = 85, ci = "sleep 600" },
+               { name = "self-test-unrun", lane = "last", minutes = 1, ci = "true" }]"#,
         )
         .unwrap();
-        let checks = table.select(Level::Ci, &[]).unwrap();
+        let checks = table.select(&[]).unwrap();
         let deadline = Instant::now() + Duration::from_secs(3);
         let run = Run { root, table: &table, checks, shell: Shell::without_xtask(root), deadline, milena: None };
         let outcomes = run.all_lanes("true", |_| Ok(PathBuf::from("false")));

@@ -1,19 +1,26 @@
-//! Asks git how the working tree differs from a commit. The record of results never counts as a difference.
+//! Asks git about commits, and how the working tree differs from one. The record of results never counts as a difference.
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::passed::output;
 use super::record;
 
-/// The full hash of the commit that is checked out.
-pub(super) fn head(root: &Path) -> Result<String> {
-    output(root, "git", &["rev-parse", "HEAD"])
+/// The full hash of the commit that `name` stands for.
+pub(super) fn resolve(root: &Path, name: &str) -> Result<String> {
+    let commit = output(root, "git", &["rev-parse", "--verify", "--end-of-options", &format!("{name}^{{commit}}")]);
+    commit.with_context(|| format!("this clone has no commit `{name}`"))
 }
 
-pub(super) fn has_commit(root: &Path, commit: &str) -> bool {
-    output(root, "git", &["cat-file", "-e", &format!("{commit}^{{commit}}")]).is_ok()
+/// The full hash of the commit that is checked out.
+pub(super) fn head(root: &Path) -> Result<String> {
+    resolve(root, "HEAD")
+}
+
+/// Whether `commit` is `ancestor` or descends from it.
+pub(super) fn is_at_or_after(root: &Path, commit: &str, ancestor: &str) -> bool {
+    output(root, "git", &["merge-base", "--is-ancestor", ancestor, commit]).is_ok()
 }
 
 /// The files that differ from `commit`, including untracked ones and both names of a renamed one.
@@ -22,8 +29,4 @@ pub(super) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>> {
     let untracked = output(root, "git", &["ls-files", "--others", "--exclude-standard", "-z"])?;
     let paths = tracked.split('\0').chain(untracked.split('\0'));
     Ok(paths.filter(|path| !path.is_empty() && *path != record::FILE).map(str::to_owned).collect())
-}
-
-pub(super) fn file_at(root: &Path, commit: &str, path: &str) -> Result<String> {
-    output(root, "git", &["show", &format!("{commit}:{path}")])
 }

@@ -4,10 +4,11 @@
 //! lack of a privilege or of disk space, because a contributor's machine may lack them. A release check accepts no skip.
 //!
 //! Reading order: `table` (the file), `ci` and `release` (the two schedules), `process` (one command), `report` (the verdict),
-//! `passed` (CI's memory of earlier runs). The release check remembers through `record` (its results), `selection` (which results still
-//! hold), `history` (what git knows) and `frozen` (its binary).
+//! `passed` (CI's memory of earlier runs). The release check remembers through `record` (its results), `due` (which results count),
+//! `history` (what git knows) and `frozen` (its binary).
 
 mod ci;
+mod due;
 mod frozen;
 mod history;
 mod passed;
@@ -15,7 +16,6 @@ mod process;
 mod record;
 mod release;
 mod report;
-mod selection;
 pub(crate) mod table;
 
 use std::path::Path;
@@ -23,19 +23,23 @@ use std::path::Path;
 use anyhow::Result;
 
 pub use self::ci::ci;
-pub use self::release::{release_check, release_check_changed, release_check_long, release_check_of, release_report};
-use self::table::{Level, Table};
+pub use self::due::{name_candidate, release_report};
+pub use self::release::{release_check, release_check_changed, release_check_long, release_check_of};
+use self::table::Table;
 
-/// Prints each check with its levels, and each command.
+/// Prints each check of CI, each release check with its parts, and each command.
 pub fn list(root: &Path) -> Result<()> {
     let table = Table::read(root)?;
     for check in &table.checks {
-        let levels = Level::ALL.into_iter().filter(|level| check.command(*level).is_some());
-        let levels: Vec<&str> = levels.map(Level::name).collect();
-        println!("{:24} {}", check.name, levels.join(", "));
+        println!(".ci/run {}", check.name);
+    }
+    for check in &table.release_checks {
+        let parts: Vec<&str> = check.parts.keys().map(String::as_str).collect();
+        let parts = if parts.is_empty() { String::new() } else { format!("[/{}]", parts.join("|")) };
+        println!("cargo xtask release-check {}{parts}", check.name);
     }
     for command in &table.commands {
-        println!("{0:24} cargo xtask run {0}", command.name);
+        println!("cargo xtask run {}", command.name);
     }
     Ok(())
 }

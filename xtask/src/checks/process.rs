@@ -32,6 +32,11 @@ pub(super) struct Job<'a> {
 }
 
 impl Job<'_> {
+    /// The name of a part has a slash.
+    fn file_name(&self, extension: &str) -> String {
+        format!("{}.{extension}", self.name.replace('/', "."))
+    }
+
     /// The output of such a job is printed in one piece when the job ends.
     fn runs_beside_the_foreground(&self) -> bool {
         matches!(self.lane, Lane::Second | Lane::Background)
@@ -88,7 +93,7 @@ impl<'a> Shell<'a> {
     }
 
     fn times_file(&self, job: &Job<'_>) -> Result<PathBuf> {
-        Ok(scratch_directory(self.root)?.join(format!("{}.times", job.name)))
+        Ok(scratch_directory(self.root)?.join(job.file_name("times")))
     }
 
     fn cpu_time(&self, job: &Job<'_>) -> Option<Duration> {
@@ -99,7 +104,7 @@ impl<'a> Shell<'a> {
 
     /// The output goes through a file, because a server that outlives the command would keep a pipe open.
     fn execute(&self, job: &Job<'_>) -> Result<(ExitStatus, String)> {
-        let path = scratch_directory(self.root)?.join(format!("{}.log", job.name));
+        let path = scratch_directory(self.root)?.join(job.file_name("log"));
         let log = File::create(&path)?;
         let mut unread = File::open(&path)?;
         let mut child = self.command(job)?.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn().context("starting bash")?;

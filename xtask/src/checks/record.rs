@@ -1,4 +1,4 @@
-//! Reads and writes `tests/release-record.tsv`, which has the last result of each release check.
+//! Reads and writes `tests/release-record.tsv`, which has the candidate commit and the last result of each part of a release check.
 //!
 //! The file is committed, so a result outlives the machine that produced it.
 
@@ -13,19 +13,26 @@ use super::report::{Outcome, Verdict};
 
 pub(super) const FILE: &str = "tests/release-record.tsv";
 const HEADER: &str = "# The last result of each release check. `cargo xtask release-check` writes this file; commit it.\n\
-    # check\tverdict\tcommit\tCPU seconds\tbinary\ttree\n";
+    # A pass counts if it is from the candidate commit or a later one.\n\
+    # check\tverdict\tcommit\tseconds\tCPU seconds\tbinary\ttree\n";
+/// Begins the line that names the candidate. A check's name has no colon.
+const CANDIDATE: &str = "candidate: ";
 const UNMEASURED: &str = "unknown";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Record {
+    /// The full hash of the commit from which passes count.
+    pub(super) candidate: Option<String>,
     rows: BTreeMap<String, Row>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Row {
     pub(super) grade: Grade,
-    /// The full hash of the commit that was checked out.
+    /// The full hash of the commit that was checked out when the run began.
     pub(super) commit: String,
+    /// The elapsed time.
+    pub(super) seconds: u64,
     pub(super) cpu_seconds: Option<u64>,
     pub(super) binary: Binary,
     pub(super) tree: Tree,
@@ -69,20 +76,30 @@ impl Record {
     }
 
     fn parse(text: &str) -> Result<Self> {
+        let mut candidate = None;
         let mut rows = BTreeMap::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            if let Some(commit) = line.strip_prefix(CANDIDATE) {
+                let commit = full_hash(commit).with_context(|| format!("{FILE}: the candidate"))?;
+                ensure!(candidate.replace(commit).is_none(), "{FILE} names two candidates; keep the later one");
+                continue;
+            }
             let (name, cells) = line.split_once('\t').unwrap_or((line, ""));
             let row = Row::parse(cells).with_context(|| format!("{FILE}: the row of {name}"))?;
             ensure!(rows.insert(name.to_owned(), row).is_none(), "{FILE}: {name} has two rows; keep the later result");
         }
-        Ok(Self { rows })
+        Ok(Self { candidate, rows })
     }
 
     pub(super) fn write(&self, root: &Path) -> Result<()> {
         let mut text = HEADER.to_owned();
+        if let Some(commit) = &self.candidate {
+            writeln!(text, "{CANDIDATE}{commit}")?;
+        }
         for (name, row) in &self.rows {
             let cpu_seconds = row.cpu_seconds.map_or(UNMEASURED.to_owned(), |seconds| seconds.to_string());
-            writeln!(text, "{name}\t{}\t{}\t{cpu_seconds}\t{}\t{}", row.grade.name(), row.commit, row.binary.name(), row.tree.name())?;
+            let cells = [name, row.grade.name(), &row.commit, &row.seconds.to_string(), &cpu_seconds, row.binary.name(), row.tree.name()];
+            writeln!(text, "{}", cells.join("\t"))?;
         }
         std::fs::write(root.join(FILE), text).context(FILE)
     }
@@ -108,18 +125,23 @@ impl Row {
 
     fn parse(cells: &str) -> Result<Self> {
         let cells: Vec<&str> = cells.split('\t').collect();
-        let [grade, commit, cpu_seconds, binary, tree] = cells[..] else {
-            bail!("it has {} cells after the name instead of 5", cells.len());
+        let [grade, commit, seconds, cpu_seconds, binary, tree] = cells[..] else {
+            bail!("it has {} cells after the name instead of 6", cells.len());
         };
-        ensure!(commit.len() >= 40 && commit.bytes().all(|byte| byte.is_ascii_hexdigit()), "`{commit}` is not the full hash of a commit");
         Ok(Self {
             grade: named(&[Grade::Passed, Grade::Partial, Grade::Failed, Grade::TimedOut], Grade::name, grade)?,
-            commit: commit.to_owned(),
+            commit: full_hash(commit)?,
+            seconds: seconds.parse().context("its elapsed seconds")?,
             cpu_seconds: if cpu_seconds == UNMEASURED { None } else { Some(cpu_seconds.parse().context("its CPU seconds")?) },
             binary: named(&[Binary::Plain, Binary::Shipped, Binary::Given], Binary::name, binary)?,
             tree: named(&[Tree::Clean, Tree::Dirty], Tree::name, tree)?,
         })
     }
+}
+
+fn full_hash(cell: &str) -> Result<String> {
+    ensure!(cell.len() >= 40 && cell.bytes().all(|byte| byte.is_ascii_hexdigit()), "`{cell}` is not the full hash of a commit");
+    Ok(cell.to_owned())
 }
 
 fn named<T: Copy>(values: &[T], name: fn(T) -> &'static str, cell: &str) -> Result<T> {
@@ -188,14 +210,16 @@ mod tests {
     #[test]
     fn a_damaged_row_is_an_error() {
         let commit = "a".repeat(40);
-        let row = format!("a\tpassed\t{commit}\t3\tplain\tclean\n");
+        let row = format!("a\tpassed\t{commit}\t9\t3\tplain\tclean\n");
         assert!(Record::parse(&row).unwrap().row("a").unwrap().counts());
         for (text, reason) in [
             (row.replace("passed", "pased"), "`pased` is none of passed, partial"),
             (row.replace(&commit, "HEAD"), "not the full hash"),
-            (row.replace("\tclean", ""), "4 cells"),
+            (row.replace("\tclean", ""), "5 cells"),
             (row.replace("\t3", "\t"), "CPU seconds"),
             (row.repeat(2), "two rows"),
+            ("candidate: HEAD\n".to_owned(), "the candidate: `HEAD` is not the full hash"),
+            (format!("candidate: {commit}\n").repeat(2), "two candidates"),
             ("<<<<<<< HEAD\n".to_owned(), "the row of <<<<<<< HEAD"),
         ] {
             let error = format!("{:#}", Record::parse(&text).unwrap_err());

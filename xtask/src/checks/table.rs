@@ -12,39 +12,26 @@ pub(crate) const FILE: &str = "tests/checks.toml";
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct Table {
     pub(crate) shared_inputs: Vec<String>,
-    #[serde(default)]
-    pub(crate) not_sources: Vec<String>,
-    /// Named lists of source paths, for the `covers` of a check.
-    #[serde(default)]
-    pub(crate) areas: BTreeMap<String, Vec<String>>,
     pub(crate) suites_with_names: Vec<String>,
     pub(crate) not_checks: Vec<String>,
-    #[serde(rename = "check")]
+    #[serde(default, rename = "check")]
     pub(crate) checks: Vec<Check>,
+    #[serde(default, rename = "release")]
+    pub(crate) release_checks: Vec<ReleaseCheck>,
     #[serde(default, rename = "command")]
     pub(crate) commands: Vec<NamedCommand>,
 }
 
-/// A benchmark, a soak test or a fuzzer, which runs only on request.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NamedCommand {
-    pub(crate) name: String,
-    pub(crate) run: String,
-}
-
+/// A check of CI.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Check {
     pub(crate) name: String,
-    pub(crate) minutes: Option<u64>,
+    pub(crate) minutes: u64,
     pub(crate) inputs: Option<Vec<String>>,
     #[serde(default)]
-    covers: Vec<String>,
-    #[serde(default)]
     pub(crate) lane: Lane,
-    ci: Option<String>,
-    release: Option<String>,
+    pub(crate) ci: String,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -58,30 +45,55 @@ pub(crate) enum Lane {
     Last,
 }
 
+/// It has either one command or named parts.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ReleaseCheck {
+    pub(crate) name: String,
+    #[serde(default)]
+    lane: ReleaseLane,
+    run: Option<String>,
+    #[serde(default)]
+    pub(crate) parts: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum ReleaseLane {
+    #[default]
+    Shared,
+    Background,
+    Alone,
+}
+
+/// One command of a release check, which is scheduled and recorded by itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Part<'a> {
+    /// `CHECK/PART`, or `CHECK` for a check with one command.
+    pub(crate) name: String,
+    pub(crate) command: &'a str,
+    pub(crate) lane: ReleaseLane,
+}
+
+/// A benchmark, a soak test, a fuzzer, or a check that only a platform or an outside version affects. It runs on request.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NamedCommand {
+    pub(crate) name: String,
+    pub(crate) run: String,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Level {
     Ci,
     Release,
 }
 
-impl Level {
-    pub(crate) const ALL: [Self; 2] = [Self::Ci, Self::Release];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Ci => "ci",
-            Self::Release => "release",
-        }
-    }
-}
-
-impl Check {
-    /// `None` if the check does not run at this level.
-    pub(crate) fn command(&self, level: Level) -> Option<&str> {
-        match level {
-            Level::Ci => self.ci.as_deref(),
-            Level::Release => self.release.as_deref(),
-        }
+impl ReleaseCheck {
+    pub(crate) fn parts(&self) -> Vec<Part<'_>> {
+        let whole = self.run.iter().map(|command| (self.name.clone(), command));
+        let named = self.parts.iter().map(|(part, command)| (format!("{}/{part}", self.name), command));
+        whole.chain(named).map(|(name, command)| Part { name, command, lane: self.lane }).collect()
     }
 }
 
@@ -94,103 +106,96 @@ impl Table {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let table: Self = toml::from_str(text)?;
         let mut names = BTreeSet::new();
-        for check in &table.checks {
-            let name = &check.name;
-            ensure!(names.insert(name), "two checks are called {name}");
-            ensure!(check.ci.is_some() || check.release.is_some(), "{name} has no level; give it a `ci` or `release` command");
-            ensure!(check.ci.is_none() || check.minutes.is_some(), "{name} runs in CI, so it needs `minutes`");
-            let has_ci_keys = check.minutes.is_some() || check.lane != Lane::default();
-            ensure!(check.ci.is_some() || !has_ci_keys, "{name} has no `ci` command, so `minutes` and `lane` have no effect");
-            ensure!(check.release.is_some() || check.covers.is_empty(), "{name} has no `release` command, so `covers` has no effect");
-            for area in &check.covers {
-                ensure!(table.areas.contains_key(area), "{name} covers `{area}`, which is not one of the `areas`");
-            }
+        for Check { name, .. } in &table.checks {
+            ensure!(names.insert(name), "two checks of CI are called {name}");
+        }
+        let mut names = BTreeSet::new();
+        for ReleaseCheck { name, run, parts, .. } in &table.release_checks {
+            ensure!(names.insert(name), "two release checks are called {name}");
+            ensure!(run.is_some() == parts.is_empty(), "{name} needs either `run` or `parts`");
         }
         for NamedCommand { name, .. } in &table.commands {
-            ensure!(names.insert(name), "two checks are called {name}");
+            ensure!(names.insert(name), "the command {name} has the name of a release check or of another command");
         }
         Ok(table)
     }
 
-    /// The paths of the areas that the check covers.
-    pub(crate) fn covered_by<'a>(&'a self, check: &'a Check) -> impl Iterator<Item = &'a String> {
-        check.covers.iter().flat_map(|area| &self.areas[area])
-    }
-
-    /// The command with this name, or else the most thorough command of the check with this name.
-    pub(crate) fn named(&self, name: &str) -> Result<&str> {
-        let command = self.commands.iter().find(|command| command.name == name).map(|command| command.run.as_str());
-        let check = self.checks.iter().find(|check| check.name == name);
-        let found = command.or(check.and_then(|check| check.release.as_deref().or(check.ci.as_deref())));
-        found.with_context(|| format!("no check or command is called {name}; `cargo xtask checks` lists them"))
-    }
-
-    /// The checks with these names in the order given, or all checks of the level if `names` is empty.
-    pub(crate) fn select(&self, level: Level, names: &[&str]) -> Result<Vec<&Check>> {
-        let available: Vec<&Check> = self.checks.iter().filter(|check| check.command(level).is_some()).collect();
+    /// The checks of CI with these names in the order given, or all if `names` is empty.
+    pub(crate) fn select(&self, names: &[&str]) -> Result<Vec<&Check>> {
         if names.is_empty() {
-            return Ok(available);
+            return Ok(self.checks.iter().collect());
         }
-        let known: Vec<&str> = available.iter().map(|check| check.name.as_str()).collect();
+        let known: Vec<&str> = self.checks.iter().map(|check| check.name.as_str()).collect();
         let find = |name: &&str| {
-            let found = available.iter().copied().find(|check| check.name == *name);
-            found.with_context(|| format!("the level {} has no check called {name}; it has {}", level.name(), known.join(", ")))
+            let found = self.checks.iter().find(|check| check.name == *name);
+            found.with_context(|| format!("CI has no check called {name}; it has {}", known.join(", ")))
         };
         names.iter().map(find).collect()
     }
-}
 
-/// The `release` command of a check in the table of another commit, which may have keys that this version does not know.
-pub(super) fn release_command_in(text: &str, name: &str) -> Result<Option<String>> {
-    #[derive(Deserialize)]
-    struct OtherTable {
-        check: Vec<OtherCheck>,
+    /// The parts of all release checks.
+    pub(crate) fn parts(&self) -> Vec<Part<'_>> {
+        self.release_checks.iter().flat_map(ReleaseCheck::parts).collect()
     }
-    #[derive(Deserialize)]
-    struct OtherCheck {
-        name: String,
-        release: Option<String>,
+
+    /// The parts that `CHECK` or `CHECK/PART` names. Empty if there is no such release check.
+    pub(crate) fn parts_named(&self, name: &str) -> Vec<Part<'_>> {
+        match self.release_checks.iter().find(|check| check.name == name) {
+            Some(check) => check.parts(),
+            None => self.parts().into_iter().filter(|part| part.name == name).collect(),
+        }
     }
-    let table: OtherTable = toml::from_str(text)?;
-    Ok(table.check.into_iter().find(|check| check.name == name).and_then(|check| check.release))
+
+    /// The command with this name, or else the check of CI.
+    pub(crate) fn command_named(&self, name: &str) -> Result<&str> {
+        let command = self.commands.iter().find(|command| command.name == name).map(|command| command.run.as_str());
+        let check = self.checks.iter().find(|check| check.name == name).map(|check| check.ci.as_str());
+        command.or(check).with_context(|| format!("no check, part or command is called {name}; `cargo xtask checks` lists them"))
+    }
+
+    /// Every command line of the table.
+    pub(crate) fn scripts(&self) -> Vec<&str> {
+        let of_ci = self.checks.iter().map(|check| check.ci.as_str());
+        let of_release = self.parts().into_iter().map(|part| part.command);
+        of_ci.chain(of_release).chain(self.commands.iter().map(|command| command.run.as_str())).collect()
+    }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn table(checks: &str) -> Result<Table> {
-        Table::parse(&format!("shared-inputs = []\nsuites-with-names = []\nnot-checks = []\ncheck = [{checks}]"))
+    pub(crate) fn table(entries: &str) -> Result<Table> {
+        Table::parse(&format!("shared-inputs = []\nsuites-with-names = []\nnot-checks = []\n{entries}"))
     }
 
     #[test]
-    fn a_level_runs_its_own_commands_and_a_name_selects_the_most_thorough_one() {
+    fn a_name_selects_a_release_check_or_one_of_its_parts() {
         let table = table(
-            r#"{ name = "a", minutes = 1, ci = "a1" }, { name = "b", minutes = 1, ci = "b1", release = "b2" },
-               { name = "c", release = "c2" }"#,
+            r#"check = [{ name = "a", minutes = 1, ci = "a1" }]
+               release = [{ name = "b", parts = { x = "b1", y = "b2" } }, { name = "c", run = "c1" }]"#,
         )
         .unwrap();
-        let commands = |level| table.select(level, &[]).unwrap().iter().map(|check| check.command(level).unwrap()).collect::<Vec<_>>();
-        assert_eq!(commands(Level::Ci), ["a1", "b1"]);
-        assert_eq!(commands(Level::Release), ["b2", "c2"]);
-        assert_eq!(["a", "b", "c"].map(|name| table.named(name).unwrap()), ["a1", "b2", "c2"]);
-        let error = table.select(Level::Release, &["a"]).unwrap_err();
-        assert_eq!(error.to_string(), "the level release has no check called a; it has b, c");
+        let commands = |name| Vec::from_iter(table.parts_named(name).into_iter().map(|part| part.command));
+        assert_eq!(["b", "b/y", "c", "a", "b/z"].map(commands), [vec!["b1", "b2"], vec!["b2"], vec!["c1"], vec![], vec![]]);
+        assert_eq!(table.command_named("a").unwrap(), "a1");
+        assert!(table.command_named("b/z").is_err());
+        assert_eq!(table.select(&["b"]).unwrap_err().to_string(), "CI has no check called b; it has a");
     }
 
     #[test]
     fn a_row_that_would_be_ignored_is_refused() {
-        for (checks, reason) in [
-            (r#"{ name = "a" }"#, "has no level"),
-            (r#"{ name = "a", relase = "x" }"#, "unknown field `relase`"),
-            (r#"{ name = "a", ci = "x" }"#, "needs `minutes`"),
-            (r#"{ name = "a", release = "x", lane = "last" }"#, "have no effect"),
-            (r#"{ name = "a", minutes = 1, ci = "x", covers = ["b"] }"#, "`covers` has no effect"),
-            (r#"{ name = "a", release = "x", covers = ["b"] }"#, "not one of the `areas`"),
-            (r#"{ name = "a", release = "x" }, { name = "a", release = "y" }"#, "two checks"),
+        for (entries, reason) in [
+            (r#"check = [{ name = "a", ci = "x" }]"#, "missing field `minutes`"),
+            (r#"check = [{ name = "a", minutes = 1, ci = "x", release = "y" }]"#, "unknown field `release`"),
+            (r#"release = [{ name = "a" }]"#, "either `run` or `parts`"),
+            (r#"release = [{ name = "a", run = "x", parts = { b = "y" } }]"#, "either `run` or `parts`"),
+            (r#"release = [{ name = "a", run = "x", lane = "last" }]"#, "unknown variant `last`"),
+            (r#"release = [{ name = "a", run = "x" }, { name = "a", run = "y" }]"#, "two release checks"),
+            ("release = [{ name = 'a', run = 'x' }]\ncommand = [{ name = 'a', run = 'y' }]", "has the name of a release check"),
         ] {
-            let error = table(checks).unwrap_err().to_string();
-            assert!(error.contains(reason), "{checks}: {error}");
+            let error = table(entries).unwrap_err().to_string();
+            assert!(error.contains(reason), "{entries}: {error}");
         }
     }
 }

@@ -1,12 +1,11 @@
 //! Checks that `tests/checks.toml` runs every test program, and every named check of the suites that have no default.
-//! It also checks the paths by which `release-check --changed` selects checks.
 
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::checks::table::{FILE, Level, Table};
+use crate::checks::table::{FILE, Table};
 
 pub(super) fn faults(root: &Path) -> Result<Vec<String>> {
     let table = Table::read(root)?;
@@ -16,37 +15,18 @@ pub(super) fn faults(root: &Path) -> Result<Vec<String>> {
     }
     let mut faults = compare(&table, &expected);
     faults.extend(missing_paths(root, &table));
-    faults.extend(unlisted_programs(&table));
     Ok(faults)
 }
 
-/// After a move, a stale path would no longer select its checks.
+/// CI cannot remember the pass of a check with a stale path.
 fn missing_paths(root: &Path, table: &Table) -> Vec<String> {
-    let inputs = table.checks.iter().flat_map(|check| check.inputs.iter().flatten());
-    let paths = inputs.chain(table.areas.values().flatten()).chain(&table.not_sources);
+    let paths = table.checks.iter().flat_map(|check| check.inputs.iter().flatten()).chain(&table.shared_inputs);
     paths.filter(|path| !root.join(path).exists()).map(|path| format!("{FILE}: the path `{path}` does not exist")).collect()
-}
-
-/// A change to a program must select every release check that runs it.
-fn unlisted_programs(table: &Table) -> Vec<String> {
-    let mut faults = Vec::new();
-    for check in &table.checks {
-        let paths: Vec<&String> = check.inputs.iter().flatten().chain(&table.shared_inputs).collect();
-        let words = check.command(Level::Release).unwrap_or_default().split([' ', '\n', '(', ')']);
-        for program in words.filter(|word| word.starts_with("tests/") || word.starts_with("examples/")) {
-            if !paths.iter().any(|path| Path::new(program).starts_with(path)) {
-                faults.push(format!("{FILE}: {} runs `{program}`; add its directory to that check's `inputs`", check.name));
-            }
-        }
-    }
-    faults
 }
 
 /// Each entry of `expected` is a program, or a program and one of its arguments.
 fn compare(table: &Table, expected: &[String]) -> Vec<String> {
-    let commands = table.checks.iter().flat_map(|check| Level::ALL.map(|level| check.command(level))).flatten();
-    let commands = commands.chain(table.commands.iter().map(|command| command.run.as_str()));
-    let lines: Vec<&str> = commands.flat_map(str::lines).collect();
+    let lines: Vec<&str> = table.scripts().into_iter().flat_map(str::lines).collect();
     let is_run = |entry: &str| {
         let has_word = |line: &str, word: &str| line.split([' ', '(', ')']).any(|found| found == word);
         lines.iter().any(|line| entry.split(' ').all(|word| has_word(line, word)))
@@ -93,17 +73,15 @@ mod tests {
     use crate::checks::table::tests::table;
 
     #[test]
-    fn a_release_check_lists_its_programs_among_inputs_that_exist() {
-        let checks = r#"{ name = "a", inputs = ["tests/link", "tests/gone"], release = "old=$(tests/system/old)\ntests/link/run" }"#;
-        let table = table(checks).unwrap();
+    fn the_inputs_of_a_check_exist() {
+        let table = table(r#"check = [{ name = "a", minutes = 1, inputs = ["tests/link", "tests/gone"], ci = "" }]"#).unwrap();
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         assert_eq!(missing_paths(root, &table), ["tests/checks.toml: the path `tests/gone` does not exist"]);
-        assert_eq!(unlisted_programs(&table), ["tests/checks.toml: a runs `tests/system/old`; add its directory to that check's `inputs`"]);
     }
 
     #[test]
     fn a_program_or_name_without_a_level_is_a_fault() {
-        let mut table = table(r#"{ name = "a", release = "old=$(tests/old)\ntests/a/run first_long\ntests/b/run second" }"#).unwrap();
+        let mut table = table(r#"release = [{ name = "a", run = "old=$(tests/old)\ntests/a/run first_long\ntests/b/run second" }]"#).unwrap();
         table.not_checks = vec!["tests/record".to_owned(), "tests/gone".to_owned()];
         let covered = ["tests/old", "tests/a/run", "tests/a/run first_long", "tests/record"];
         let missing = ["tests/a/run first", "tests/a/run second", "tests/c/run"];

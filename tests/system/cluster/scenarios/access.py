@@ -292,7 +292,7 @@ def access_provider_faults(context: Context) -> None:
 
 
 def access_upgrade(context: Context) -> None:
-    """Subnets and groups that the last release has stored stay without effect through an upgrade and a rollback."""
+    """Subnets and groups that release 0.9.0 has stored stay without effect through an upgrade and a rollback."""
     if not context.arguments.old_milena:
         raise Skipped("needs --old-milena")
     old = Milena(context.arguments.old_milena.resolve())
@@ -334,4 +334,6 @@ def access_upgrade(context: Context) -> None:
     site.wait_for_decisions(expected | {"denied-subnet": False, "allowed-subnet": True}, login)
 
 
-SCENARIOS = {it.__name__: it for it in (access_teams, access_subnets_and_groups, access_provider_faults, access_upgrade)}
+SCENARIOS = {it.__name__: it for it in (access_teams, access_subnets_and_groups, access_provider_faults)}
+# It needs release 0.9.0, so it runs only when it is named.
+ON_REQUEST = {"access_upgrade": access_upgrade}

@@ -230,7 +230,7 @@ FAULT_SCENARIOS: Scenarios = {
     **retries.SCENARIOS,
     **transactions.SCENARIOS,
 }
-# Each part is a release check of its own, so that a repair reruns only that part.
+# The release check records each part by itself, so that a repair reruns only that part.
 PARTS: dict[str, Scenarios] = {
     "faults": FAULT_SCENARIOS,
     "operations": operations.SCENARIOS | restarts.SCENARIOS | releases.SCENARIOS | access.SCENARIOS | sweeps.SCENARIOS | quiet.SCENARIOS,

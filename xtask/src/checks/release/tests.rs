@@ -6,20 +6,17 @@ use super::*;
 use crate::checks::passed::output;
 use crate::checks::table;
 
-/// Each check appends its name to the ignored file `ran`. `cuts` runs the ignored script `fault`.
+/// Each part appends its name to the ignored file `ran`. `cuts` runs the ignored script `fault`.
 const TABLE: &str = r#"
 shared-inputs = ["crates"]
-not-sources = ["docs", "tests/checks.toml"]
 suites-with-names = []
 not-checks = []
-areas = { journal = ["crates/journal"], console = ["crates/console"] }
-check = [
-    { name = "self-test-cuts", covers = ["journal"], release = "echo cuts >>ran; bash fault" },
-    { name = "self-test-pages", covers = ["console"], inputs = ["docs/page.md"], release = "echo pages >>ran" },
+release = [
+    { name = "self-test", parts = { cuts = "echo cuts >>ran; bash fault", pages = "echo pages >>ran" } },
 ]
 "#;
-const CUTS: &str = "self-test-cuts";
-const PAGES: &str = "self-test-pages";
+const CUTS: &str = "self-test/cuts";
+const PAGES: &str = "self-test/pages";
 const NONE: [&str; 0] = [];
 
 struct Repository {
@@ -31,12 +28,13 @@ impl Repository {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let root = scratch_directory(workspace).unwrap().join(format!("self-test-{name}-{}", std::process::id()));
         let repository = Self { root };
-        repository.write(".gitignore", "/target\n/ran\n/fault\n");
+        repository.write(".gitignore", "/target\n/ran\n/fault\n/*.flag\n");
         repository.write(table::FILE, TABLE);
         repository.write("crates/journal/lib.rs", "journal");
         repository.write("fault", "");
         repository.git(&["init", "--quiet"]);
         repository.commit();
+        due::name_candidate(&repository.root, "HEAD").unwrap();
         repository
     }
 
@@ -61,25 +59,36 @@ impl Repository {
         self.commit();
     }
 
-    /// Asks for all checks, and returns those that ran.
-    fn run(&self, binary: Binary) -> Vec<String> {
+    /// Runs the named checks and parts, and returns the run's result.
+    fn run_named(&self, binary: Binary, names: &[&str]) -> Result<()> {
         self.write("ran", "");
         let root = &self.root;
         let table = Table::read(root).unwrap();
-        let run = Run { root, table: &table, shell: Shell::without_xtask(root), binary, milena: &|| Ok(PathBuf::from("false")) };
-        for name in release_level(&table) {
-            run.run_and_record(name, table.named(name).unwrap()).unwrap();
-        }
-        std::fs::read_to_string(root.join("ran")).unwrap().lines().map(str::to_owned).collect()
+        let selection = Selection::new(&table, names).unwrap();
+        Run::prepare(root, Shell::without_xtask(root), &selection, binary, || Ok(PathBuf::from("false"))).unwrap().all(&selection)
     }
 
-    fn outdated(&self) -> Vec<String> {
-        outdated(&self.root, &Table::read(&self.root).unwrap()).unwrap().into_iter().map(str::to_owned).collect()
+    /// Runs all checks, and returns whether they passed.
+    fn run(&self, binary: Binary) -> bool {
+        self.run_named(binary, &[]).is_ok()
     }
 
-    fn report_of_cuts(&self) -> String {
-        let lines = report(&self.root, &Table::read(&self.root).unwrap()).unwrap();
-        lines[1].split_whitespace().collect::<Vec<_>>().join(" ")
+    fn ran(&self) -> Vec<String> {
+        std::fs::read_to_string(self.root.join("ran")).unwrap().lines().map(str::to_owned).collect()
+    }
+
+    fn due(&self) -> Vec<String> {
+        due::parts(&self.root, &Table::read(&self.root).unwrap()).unwrap().into_iter().map(|part| part.name).collect()
+    }
+
+    fn report(&self) -> Vec<String> {
+        let lines = due::report(&self.root, &Table::read(&self.root).unwrap()).unwrap();
+        lines.iter().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+    }
+
+    #[track_caller]
+    fn assert_state_of_cuts(&self, state: &str) {
+        assert!(self.report()[1].ends_with(state), "{}", self.report()[1]);
     }
 }
 
@@ -90,95 +99,134 @@ impl Drop for Repository {
 }
 
 #[test]
-fn a_pass_holds_until_a_file_of_the_check_changes() {
+fn a_later_commit_leaves_a_pass_valid() {
     let repository = Repository::new("pass");
-    assert_eq!(repository.outdated(), [CUTS, PAGES]);
-    assert_eq!(repository.report_of_cuts(), "self-test-cuts never");
-    assert_eq!(repository.run(Binary::Plain), ["cuts", "pages"]);
-    assert_eq!(repository.outdated(), NONE, "the record does not dirty the tree for the second check");
-    let commit = history::head(&repository.root).unwrap();
-    assert_eq!(repository.report_of_cuts(), format!("self-test-cuts passed {commit:.8} 0 current"));
-    repository.commit();
-    assert_eq!(repository.run(Binary::Plain), NONE, "a run resumes, also after a commit of the record");
+    assert_eq!(repository.due(), [CUTS, PAGES]);
+    assert_eq!(repository.report()[1], "self-test/cuts never");
+    assert!(repository.run(Binary::Plain));
+    assert_eq!(repository.due(), NONE, "the record does not dirty the tree");
+    repository.assert_state_of_cuts("valid; source files changed since: 0");
 
-    repository.change("docs/other.md", "text");
-    assert_eq!(repository.outdated(), NONE);
     repository.change("docs/page.md", "text");
-    assert_eq!(repository.outdated(), [PAGES]);
-    assert_eq!(repository.run(Binary::Plain), ["cuts", "pages"], "only --changed trusts a pass on other files");
-
-    repository.write("crates/journal/uncommitted.rs", "");
-    assert_eq!(repository.outdated(), [CUTS]);
-    repository.write("crates/unclaimed/lib.rs", "");
-    assert_eq!(repository.outdated(), [CUTS, PAGES]);
-}
-
-#[test]
-fn a_moved_file_and_a_changed_command_select_their_checks() {
-    let repository = Repository::new("moved");
-    repository.run(Binary::Plain);
+    repository.change("crates/journal/lib.rs", "changed");
     repository.change(table::FILE, &TABLE.replace("echo pages", "echo other"));
-    assert_eq!(repository.outdated(), [PAGES]);
-    repository.run(Binary::Plain);
-    repository.git(&["mv", "crates/journal", "crates/console"]);
-    repository.commit();
-    assert_eq!(repository.outdated(), [CUTS, PAGES]);
+    assert_eq!(repository.due(), NONE);
+    repository.assert_state_of_cuts("valid; source files changed since: 2");
+    assert!(repository.report()[3].starts_with("1 of 1 checks have a valid pass"));
 }
 
 #[test]
-fn a_check_stays_selected_until_it_passes() {
+fn a_pass_before_the_candidate_does_not_count() {
+    let repository = Repository::new("candidate");
+    assert!(repository.run(Binary::Plain));
+    repository.change("docs/page.md", "text");
+    due::name_candidate(&repository.root, "HEAD").unwrap();
+    assert_eq!(repository.due(), [CUTS, PAGES]);
+    repository.assert_state_of_cuts("due: its pass is not from the candidate or a later commit");
+
+    repository.change("crates/journal/lib.rs", "repaired");
+    repository.run_named(Binary::Plain, &[PAGES]).unwrap();
+    assert_eq!(repository.due(), [CUTS]);
+    assert!(repository.report()[3].starts_with("0 of 1 checks have a valid pass"));
+    assert!(due::name_candidate(&repository.root, "no-such-commit").is_err());
+
+    std::fs::remove_file(repository.root.join(record::FILE)).unwrap();
+    assert!(repository.run(Binary::Plain));
+    repository.assert_state_of_cuts("due: the record names no candidate");
+}
+
+#[test]
+fn a_failed_part_stays_due_until_it_passes() {
     let repository = Repository::new("failed");
-    repository.run(Binary::Plain);
-    repository.change("docs/other.md", "text");
+    assert!(repository.run(Binary::Plain));
     for (fault, verdict) in [("exit 1", "failed"), ("exit 124", "timed-out")] {
         repository.write("fault", fault);
-        assert!(repository.run(Binary::Plain).contains(&"cuts".to_owned()));
-        repository.commit();
-        assert_eq!(repository.outdated(), [CUTS], "{fault}");
-        assert!(repository.report_of_cuts().starts_with(&format!("{CUTS} {verdict} ")), "{}", repository.report_of_cuts());
+        assert!(!repository.run(Binary::Plain));
+        repository.change("docs/page.md", fault);
+        assert_eq!(repository.due(), [CUTS], "{fault}");
+        assert!(repository.report()[1].starts_with(&format!("{CUTS} {verdict} ")), "{}", repository.report()[1]);
     }
     repository.write("fault", "");
-    assert_eq!(repository.run(Binary::Plain), ["cuts"]);
-    assert_eq!(repository.outdated(), NONE);
+    repository.run_named(Binary::Plain, &[CUTS]).unwrap();
+    assert_eq!(repository.ran(), ["cuts"]);
+    assert_eq!(repository.due(), NONE);
+}
+
+#[test]
+fn a_check_reports_every_failing_part() {
+    let repository = Repository::new("parts");
+    repository.change(table::FILE, &TABLE.replace("echo ", "false "));
+    let error = repository.run_named(Binary::Plain, &["self-test", CUTS]).unwrap_err();
+    assert_eq!(error.to_string(), format!("failed: {CUTS}, {PAGES}"));
 }
 
 #[test]
 fn a_pass_counts_only_if_a_commit_of_this_clone_was_checked() {
     let repository = Repository::new("doubt");
-    let assert_due = |reason: &str| assert!(repository.report_of_cuts().ends_with(reason), "{}", repository.report_of_cuts());
-    for _ in 0..2 {
-        assert_eq!(repository.run(Binary::Given), ["cuts", "pages"]);
-    }
-    assert_due("due: it passed with --milena");
+    assert!(repository.run(Binary::Given));
+    repository.assert_state_of_cuts("due: it passed with --milena");
 
     // The tree is dirty first when the check begins, and then when it ends.
     repository.write("stray", "");
     for fault in ["rm stray", "touch stray"] {
         repository.write("fault", fault);
-        repository.run(Binary::Plain);
-        assert_due("due: it passed with uncommitted changes");
+        assert!(repository.run(Binary::Plain));
+        repository.assert_state_of_cuts("due: it passed with uncommitted changes");
     }
     repository.write("fault", "");
     repository.commit();
-    repository.run(Binary::Plain);
-    assert_eq!(repository.outdated(), NONE);
+    assert!(repository.run(Binary::Plain));
+    assert_eq!(repository.due(), NONE);
 
     let record = std::fs::read_to_string(repository.root.join(record::FILE)).unwrap();
     repository.write(record::FILE, &record.replace(&history::head(&repository.root).unwrap(), &"1".repeat(40)));
-    assert_due("due: it passed at a commit that this clone lacks");
-    assert_eq!(repository.run(Binary::Plain), ["cuts", "pages"]);
+    repository.assert_state_of_cuts("due: this clone lacks the candidate or the commit of the pass");
 }
 
 #[test]
 fn a_run_that_does_not_count_keeps_an_earlier_pass_unless_it_fails() {
     let repository = Repository::new("kept");
-    repository.run(Binary::Plain);
-    assert_eq!(repository.run(Binary::Given), ["cuts", "pages"]);
-    assert_eq!(repository.outdated(), NONE);
-    assert_eq!(repository.run(Binary::Shipped), ["cuts", "pages"], "a plain build does not stand for the shipped binary");
+    assert!(repository.run(Binary::Plain));
+    assert!(repository.run(Binary::Given));
+    assert_eq!(repository.due(), NONE);
     repository.write("fault", "exit 1");
-    repository.run(Binary::Given);
-    assert_eq!(repository.outdated(), [CUTS]);
+    assert!(!repository.run(Binary::Given));
+    assert_eq!(repository.due(), [CUTS]);
+}
+
+#[test]
+fn three_parts_and_a_compiler_run_at_once_and_end_before_the_parts_that_run_alone() {
+    let repository = Repository::new("lanes");
+    let meet = |name: &str| {
+        let wait = "timeout 60 bash -c 'until [ $(ls *.flag | wc -l) = 4 ]; do sleep 0.05; done'";
+        format!(r#""touch {name}.flag; {wait}; sleep 0.3; echo shared >>ran""#)
+    };
+    let checks = format!(
+        r#"release = [
+            {{ name = "self-test-alone", lane = "alone", run = "echo alone >>ran" }},
+            {{ name = "self-test-compiler", lane = "background", run = {} }},
+            {{ name = "self-test-waits", parts = {{ a = {}, b = {}, c = {} }} }}]"#,
+        meet("compiler"),
+        meet("a"),
+        meet("b"),
+        meet("c"),
+    );
+    repository.change(table::FILE, &format!("{}{checks}", TABLE.split("release = ").next().unwrap()));
+    assert!(repository.run(Binary::Plain));
+    assert_eq!(repository.ran(), ["shared", "shared", "shared", "shared", "alone"]);
+    assert_eq!(repository.due(), NONE, "no lane overwrites the row of another");
+}
+
+#[test]
+fn the_longest_part_starts_first_after_those_without_a_complete_run() {
+    let table = table::tests::table(r#"release = [{ name = "a", parts = { short = "", long = "", new = "", failed = "" } }]"#).unwrap();
+    let mut record = Record::default();
+    for (name, grade, seconds) in [("a/short", Grade::Passed, 5), ("a/long", Grade::Passed, 50), ("a/failed", Grade::Failed, 1)] {
+        record.note(name, Row { grade, commit: String::new(), seconds, cpu_seconds: None, binary: Binary::Plain, tree: Tree::Clean });
+    }
+    let parts = table.parts();
+    let order: Vec<&str> = longest_first(&record, &parts, ReleaseLane::Shared).iter().map(|part| part.name.as_str()).collect();
+    assert_eq!(order, ["a/failed", "a/new", "a/long", "a/short"]);
 }
 
 #[test]

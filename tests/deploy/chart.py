@@ -71,7 +71,7 @@ def values(work: Path) -> None:
     own_selector = run(*template, "--set", r"rack.enabled=true,config.replica\.selector\.class=")
     check("RackAwareReplicaSelector" not in own_selector, "the chart replaces the user's selector")
     # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.
-    for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a"):
+    for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a", "1b07caf9"):
         reused = shutil.copytree(CHART, work / f"values-of-{release}")
         (reused / "values.yaml").write_text(run("git", "-C", REPOSITORY, "show", f"{release}:deploy/helm/milena/values.yaml"))
         run(HELM, "template", "events", reused, "--set", "image.repository=milena")

@@ -10,7 +10,7 @@ from rig.packages import CACHE
 from rig.workspace import ROOT, TARGET, profiles
 
 # The first numbered its repartition topics by their position in the topology.
-RELEASES = ["4419ac80", "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a"]
+RELEASES = ["4419ac80", "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a", "1b07caf9"]
 PROGRAM = ROOT / "tests" / "streams" / "upgrade.rs"
 MANIFEST = """
 [package]

@@ -13,7 +13,7 @@ use milena_broker::storage::{
 };
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
 use milena_config::{BrokerConfig, HostPort};
-use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramUser, releases};
+use milena_engine::metadata::{EARLIER_RELEASES, METADATA_VERSION, ScramCredential, ScramUser, releases};
 use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_protocol::Uuid;
@@ -112,17 +112,9 @@ struct DependenciesArguments {
     feature: Vec<String>,
 }
 
-fn earlier_releases() -> [PossibleValue; 8] {
-    [
-        PossibleValue::new("0.9.0"),
-        PossibleValue::new("0.8.0"),
-        PossibleValue::new("0.7.0"),
-        PossibleValue::new("0.6.0"),
-        PossibleValue::new("0.5.0"),
-        PossibleValue::new("0.4.0"),
-        PossibleValue::new("0.3.0").alias("afcace05"),
-        PossibleValue::new("0.2.0"),
-    ]
+fn earlier_releases() -> Vec<PossibleValue> {
+    let commit = |release: &str| (release == "0.3.0").then_some("afcace05");
+    EARLIER_RELEASES.iter().rev().map(|release| PossibleValue::new(*release).aliases(commit(release))).collect()
 }
 
 /// Does what the words ask for; a failure is told as an error.

@@ -167,7 +167,7 @@ pub fn allow_downgrade(os: &Os, config: &BrokerConfig, release: &str) -> Result<
     raise(&mut required, marked.iter().map(|(name, level)| (name.as_str(), *level)));
     for (name, level) in &required {
         let gate = gate_of(name, *level);
-        if !gate.is_some_and(|gate| gate.releases.contains(&release)) {
+        if !gate.is_some_and(|gate| gate.is_in(release)) {
             let title = gate.map_or_else(|| format!("{name} {level}"), |gate| gate.title.to_owned());
             return Err(DowngradeError::Lacks { release: release.to_owned(), title });
         }
@@ -206,9 +206,9 @@ mod tests {
             assert_eq!(home.cluster_id, cluster_id);
             drop(home);
             assert!(matches!(allow_downgrade(&os, &config, "0.2.0"), Err(DowngradeError::Lacks { .. })));
-            assert_eq!(allow_downgrade(&os, &config, "0.4.0").ok(), gate.releases.contains(&"0.4.0").then_some(false));
+            assert_eq!(allow_downgrade(&os, &config, "0.4.0").ok(), gate.is_in("0.4.0").then_some(false));
             assert_ne!(property(&os, &path, "version"), "1", "0.4.0 reads the mark, which still bars the releases before it");
-            let has_it = gate.releases.contains(&"0.3.0");
+            let has_it = gate.is_in("0.3.0");
             assert_eq!(allow_downgrade(&os, &config, "afcace05").ok(), has_it.then_some(true));
             assert_eq!(allow_downgrade(&os, &config, "0.3.0").ok(), has_it.then_some(false));
             assert_eq!(property(&os, &path, "version") == "1", has_it);

@@ -27,56 +27,27 @@ pub struct Gate {
     pub level: i16,
     /// Its name in messages.
     pub title: &'static str,
-    /// The earlier releases that have it.
-    pub releases: &'static [&'static str],
+    /// The first release that has it.
+    pub since: &'static str,
 }
 
-pub(super) const LINKS: Gate = Gate {
-    feature: LINK_FEATURE,
-    level: 1,
-    title: "cluster links",
-    releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
-pub(super) const LINK_EXCLUSIONS: Gate =
-    Gate { feature: LINK_FEATURE, level: 2, title: "link exclusions", releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"] };
-pub(super) const LINK_REPORTS: Gate = Gate { feature: LINK_FEATURE, level: 3, title: "link reports", releases: &[] };
-pub(super) const TIERING: Gate = Gate {
-    feature: TIER_FEATURE,
-    level: 1,
-    title: "tiered storage",
-    releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
-pub(super) const OWNER_EPOCHS: Gate =
-    Gate { feature: TIER_FEATURE, level: 2, title: "owner epochs", releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"] };
-const PROTECTION: Gate = Gate {
-    feature: "milena.protection.version",
-    level: 1,
-    title: "topic protection",
-    releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
-pub(super) const UNDELETE: Gate = Gate {
-    feature: "milena.undelete.version",
-    level: 1,
-    title: "undelete",
-    releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
-pub(super) const AUDIT: Gate = Gate {
-    feature: "milena.audit.version",
-    level: 1,
-    title: "the audit log",
-    releases: &["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
-pub(super) const WORK_QUEUES: Gate = Gate { feature: "milena.queue.version", level: 1, title: "work queues", releases: &[] };
+/// The earlier releases to which a node may return, the oldest first.
+pub const EARLIER_RELEASES: &[&str] = &["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
+
+pub(super) const LINKS: Gate = Gate { feature: LINK_FEATURE, level: 1, title: "cluster links", since: "0.3.0" };
+pub(super) const LINK_EXCLUSIONS: Gate = Gate { feature: LINK_FEATURE, level: 2, title: "link exclusions", since: "0.4.0" };
+pub(super) const LINK_REPORTS: Gate = Gate { feature: LINK_FEATURE, level: 3, title: "link reports", since: "0.10.0" };
+pub(super) const TIERING: Gate = Gate { feature: TIER_FEATURE, level: 1, title: "tiered storage", since: "0.3.0" };
+pub(super) const OWNER_EPOCHS: Gate = Gate { feature: TIER_FEATURE, level: 2, title: "owner epochs", since: "0.4.0" };
+const PROTECTION: Gate = Gate { feature: "milena.protection.version", level: 1, title: "topic protection", since: "0.4.0" };
+pub(super) const UNDELETE: Gate = Gate { feature: "milena.undelete.version", level: 1, title: "undelete", since: "0.4.0" };
+pub(super) const AUDIT: Gate = Gate { feature: "milena.audit.version", level: 1, title: "the audit log", since: "0.4.0" };
+pub(super) const WORK_QUEUES: Gate = Gate { feature: "milena.queue.version", level: 1, title: "work queues", since: "0.10.0" };
 /// An earlier release stores a subnet and ignores it, even in a Deny.
-pub(super) const SUBNETS: Gate = Gate { feature: SUBNET_FEATURE, level: 1, title: "subnets in ACLs", releases: &[] };
+pub(super) const SUBNETS: Gate = Gate { feature: SUBNET_FEATURE, level: 1, title: "subnets in ACLs", since: "0.10.0" };
 /// Release 0.3.0 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
 /// is therefore in use while a topic enables validation, and a node that advertises tiered storage passes it.
-const VALIDATION: Gate = Gate {
-    feature: "milena.validation.version",
-    level: 1,
-    title: "schema validation",
-    releases: &["0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
-};
+const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, title: "schema validation", since: "0.3.0" };
 
 /// Every gated feature. `tests/system/cluster/scenarios/releases.py` starts the earlier releases against each row.
 pub const GATES: &[Gate] =
@@ -101,6 +72,11 @@ pub enum GateError {
 }
 
 impl Gate {
+    /// Whether `release`, which is one of [`EARLIER_RELEASES`], has this feature.
+    pub fn is_in(&self, release: &str) -> bool {
+        EARLIER_RELEASES.iter().skip_while(|earlier| **earlier != self.since).any(|earlier| *earlier == release)
+    }
+
     /// Whether a node that advertises `features` has this one. An empty list is not checked, as at registration.
     pub fn is_among(&self, features: &[BrokerFeature]) -> bool {
         let advertised = if *self == VALIDATION { &TIERING } else { self };
@@ -143,12 +119,12 @@ pub fn advertised_features() -> Vec<BrokerFeature> {
     of_kafka.chain(highest_levels.into_iter().map(|(name, highest)| feature(name, 0, highest))).collect()
 }
 
-/// What an earlier release has, for a voter that does not report its features. `release` is as in [`Gate::releases`].
+/// What an earlier release has, for a voter that does not report its features. `release` is as in [`Gate::is_in`].
 pub fn features_of_release(release: Option<&str>) -> Vec<BrokerFeature> {
     let mut features = advertised_features();
     for feature in features.iter_mut().filter(|feature| GATES.iter().any(|gate| gate.feature == feature.name)) {
         let gates = GATES.iter().filter(|gate| gate.feature == feature.name);
-        let present = gates.filter(|gate| release.is_some_and(|release| gate.releases.contains(&release)));
+        let present = gates.filter(|gate| release.is_some_and(|release| gate.is_in(release)));
         feature.highest = present.map(|gate| gate.level).max().unwrap_or(0);
     }
     features
@@ -312,6 +288,10 @@ mod tests {
         Request::RegisterBroker(RegisterBroker { features: features_of_release(release), ..start(id, 9) })
     }
 
+    fn minor(release: &str) -> u32 {
+        release.split('.').nth(1).unwrap().parse().unwrap()
+    }
+
     fn refusal(metadata: &mut Metadata, request: Request) -> Option<String> {
         match step(metadata, request).replies.remove(0).1 {
             Reply::AlterConfigs(mut results) => results.remove(0).err().map(|error| error.to_string()),
@@ -340,7 +320,7 @@ mod tests {
             metadata.report_voters([(BrokerId(7), Some(advertised_features()))].into());
             let mut mixed = metadata.clone();
             let used_before = mixed.image().gates_in_use().count();
-            step(&mut mixed, old_broker(2, gate.releases.is_empty().then_some("0.9.0")));
+            step(&mut mixed, old_broker(2, EARLIER_RELEASES.iter().copied().rfind(|release| !gate.is_in(release))));
             let message = refusal(&mut mixed, request.clone()).unwrap_or_default();
             assert!(message.contains("broker 2 runs a release") && message.contains(gate.title), "{gate:?}: {message}");
             assert_eq!(mixed.image().gates_in_use().count(), used_before);
@@ -354,22 +334,13 @@ mod tests {
     #[test]
     fn a_feature_in_use_keeps_out_the_releases_without_it() {
         for gate in GATES.iter().copied() {
-            for (release, is_local) in [
-                (None, false),
-                (None, true),
-                (Some("0.3.0"), false),
-                (Some("0.4.0"), false),
-                (Some("0.5.0"), false),
-                (Some("0.6.0"), false),
-                (Some("0.7.0"), false),
-                (Some("0.8.0"), false),
-                (Some("0.9.0"), false),
-            ] {
+            let releases = EARLIER_RELEASES.iter().map(|release| (Some(*release), false));
+            for (release, is_local) in releases.chain([(None, false), (None, true)]) {
                 let (mut metadata, request) = before_first_use(gate);
                 assert_eq!(refusal(&mut metadata, request), None);
                 metadata.on_activate(Now::default(), is_local.then_some(BrokerId(2)));
                 let Reply::RegisterBroker(result) = step(&mut metadata, old_broker(2, release)).replies.remove(0).1 else { panic!() };
-                let has_it = release.is_some_and(|release| gate.releases.contains(&release));
+                let has_it = release.is_some_and(|release| minor(release) >= minor(gate.since));
                 let is_refused = matches!(result, Err(RegisterBrokerError::UnsupportedFeature { .. }));
                 assert_eq!((result.is_ok(), is_refused), (has_it, !has_it), "{gate:?} {release:?} {is_local}: {result:?}");
             }

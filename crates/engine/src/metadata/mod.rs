@@ -90,7 +90,7 @@ pub use features::{
     FeatureDirection, FeatureFault, FeatureUpdate, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES, SupportedFeature,
     UpdateFeatures, UpdateFeaturesError,
 };
-pub use gates::{GATES, Gate, GateError, VoterFeatures, advertised_features, features_of_release};
+pub use gates::{EARLIER_RELEASES, GATES, Gate, GateError, VoterFeatures, advertised_features, features_of_release};
 pub use grace::{Grace, is_repartition_topic};
 pub use heartbeats::{BrokerEpochError, BrokerStatus, ConnectionLoss, Heartbeat, WantedState};
 pub use image::{Broker, Delta, Image, Partition, Topic};

@@ -5,7 +5,6 @@ of the broker's own table of gates.
 """
 
 import hashlib
-import json
 import re
 import subprocess
 import time
@@ -27,7 +26,7 @@ TOPIC, RECORDS = "kept", 3000
 # The releases before 0.5.0 all print the version 0.2.0, so the commits tell them apart.
 RELEASES = {
     "19791f09": "0.2.0", "afcace05": "0.3.0", "2602540b": "0.4.0", "568e99b6": "0.5.0", "4d398ff6": "0.6.0", "6c1638bd": "0.7.0",
-    "2b7d9a8a": "0.8.0", "7a64ce9a": "0.9.0",
+    "2b7d9a8a": "0.8.0", "7a64ce9a": "0.9.0", "1b07caf9": "0.10.0",
 }
 
 Result = subprocess.CompletedProcess[str]
@@ -140,8 +139,9 @@ class Feature:
 
 def gates() -> dict[str, list[str]]:
     """The earlier releases that have each gated feature."""
-    rows = re.findall(r'title: "([^"]+)",\s*releases: &(\[[^\]]*\])', GATES.read_text())
-    return {title: json.loads(releases) for title, releases in rows}
+    rows = re.findall(r'title: "([^"]+)",\s*since: "([^"]+)"', GATES.read_text())
+    releases = list(RELEASES.values())
+    return {title: releases[releases.index(since):] if since in releases else [] for title, since in rows}
 
 
 def value_of(number: int) -> bytes:

@@ -124,12 +124,17 @@ pub(super) fn inter_broker(settings: &Settings, listeners: &[Listener], faults: 
         faults.push(Fault::Exclude { left: "inter.broker.listener.name", right: "security.inter.broker.protocol" });
     }
     let option = if named.is_some() { "inter.broker.listener.name" } else { "security.inter.broker.protocol" };
+    let is_default = named.is_none() && !settings.is_given(broker::SECURITY_INTER_BROKER_PROTOCOL);
     let name = named.unwrap_or(protocol).to_ascii_uppercase();
     if !super::cluster::roles(settings).broker {
         return name;
     }
     if !listeners.iter().any(|listener| listener.name == name && !listener.controller) && faults.is_empty() {
-        let why = "is not a listener of this broker; name one of `listeners`";
+        let why = if is_default {
+            "is the default, and is not a listener of this broker; set inter.broker.listener.name to one of `listeners`"
+        } else {
+            "is not a listener of this broker; name one of `listeners`"
+        };
         faults.push(Fault::UnknownListener { option, name: name.clone(), why });
     }
     let advertised = settings.optional(broker::ADVERTISED_LISTENERS).unwrap_or_default();

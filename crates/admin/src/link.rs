@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use milena_client::admin::Admin;
+use milena_config::transfer::{Copier, Platform};
 use serde::{Deserialize, Serialize};
 
 pub use self::filter::{TopicFilter, whole_names};
@@ -297,7 +298,7 @@ impl PartitionStatus {
 
 /// Whether an option describes a cluster's own brokers and disks, or is one that Kafka has removed. A link does not copy it.
 pub fn is_local_option(name: &str) -> bool {
-    verify::LOCAL_OPTIONS.iter().any(|start| name.starts_with(start))
+    Copier::Link.leaves_out(Platform::Kafka, name)
 }
 
 /// Why a request has no result.

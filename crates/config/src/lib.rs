@@ -50,6 +50,8 @@ pub mod throttle;
 pub mod tiering;
 pub mod topic;
 pub mod topic_config;
+#[doc(hidden)]
+pub mod transfer;
 pub mod value;
 
 pub use broker_config::{BrokerConfig, CleanerConfig, Loaded, Warning};

@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use crate::broker;
 use crate::option::{OptionRow, options};
 use crate::registry::STRATEGIES;
+use crate::transfer::{Copier, Platform};
 
 options! { KAFKA:
     /// Cleanup policy: `delete` removes records by age and size, and `compact` keeps the last record of each key. Both may be listed; empty
@@ -129,5 +130,5 @@ pub fn rows() -> impl Iterator<Item = &'static OptionRow> {
 
 /// Whether a topic option depends on one cluster's own disks, racks, object store, registry or operators.
 pub fn is_site_option(name: &str) -> bool {
-    ["milena.", "durability", "remote.", "local.", "confluent."].iter().any(|start| name.starts_with(start))
+    Copier::MirrorWithoutSiteOptions.leaves_out(Platform::Kafka, name)
 }

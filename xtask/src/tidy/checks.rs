@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn a_program_or_name_without_a_level_is_a_fault() {
-        let mut table = table(r#"release = [{ name = "a", run = "old=$(tests/old)\ntests/a/run first_long\ntests/b/run second" }]"#).unwrap();
+        let mut table =
+            table(r#"release = [{ name = "a", run = "old=$(tests/old)\ntests/a/run first_long\ntests/b/run second" }]"#).unwrap();
         table.not_checks = vec!["tests/record".to_owned(), "tests/gone".to_owned()];
         let covered = ["tests/old", "tests/a/run", "tests/a/run first_long", "tests/record"];
         let missing = ["tests/a/run first", "tests/a/run second", "tests/c/run"];

@@ -53,7 +53,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "milena-http-proxy",
         &["milena-fields", "milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"],
     ),
-    ("milena-admin", &["milena-client", "milena-protocol"]),
+    ("milena-admin", &["milena-client", "milena-config", "milena-protocol"]),
     ("milena-operations", &["milena-admin", "milena-engine", "milena-fields", "milena-client", "milena-config"]),
     (
         "milena-tools",

@@ -10,6 +10,7 @@ use milena_client::admin::{
     ConfigResource, ConfigSource,
 };
 use milena_config::topic::{PROTECTION, is_site_option};
+use milena_config::transfer::{Copier, Platform};
 use regex::Regex;
 
 use super::flow::{End, Flow, SECONDS, TopicFilter};
@@ -66,6 +67,8 @@ struct Mirror<'a> {
     omitted: Mutex<BTreeSet<(String, String)>>,
     /// Whether the source and the target are the same cluster.
     is_one_cluster: bool,
+    /// The platform whose options are translated. Between two clusters of one platform, none are.
+    translated: Platform,
 }
 
 /// Runs until it fails, unless all periodic activities are disabled.
@@ -74,6 +77,7 @@ pub(super) async fn maintain(flow: &Flow, planner: &Planner) -> Result<()> {
     let mirror = Mirror {
         flow,
         is_one_cluster: is_one_cluster(&source, &target).await?,
+        translated: foreign_platform(&source, &target).await?,
         source,
         target,
         filter: TopicFilter::new(&flow.config, "")?,
@@ -177,7 +181,7 @@ impl Mirror<'_> {
     async fn sync_options(&self) -> Result<()> {
         let wanted = self.source_options(&self.topics().await?).await?;
         let remote_names: Vec<String> = wanted.keys().map(|topic| self.flow.remote_name(topic)).collect();
-        let mut current = self.options(&self.target, &remote_names, false).await?;
+        let mut current = self.options(&self.target, Platform::Kafka, &remote_names, false).await?;
         current.values_mut().flatten().for_each(|options| options.retain(|name, _| self.follows(name)));
         for (remote, wanted) in remote_names.iter().zip(wanted.values()) {
             let Some(current) = current.get(remote) else { continue };
@@ -239,7 +243,7 @@ impl Mirror<'_> {
     }
 
     async fn source_options(&self, topics: &[String]) -> Result<BTreeMap<String, Result<Properties>>> {
-        let mut all = self.options(&self.source, topics, self.flow.config.is("use.defaults.from", "source")).await?;
+        let mut all = self.options(&self.source, self.translated, topics, self.flow.config.is("use.defaults.from", "source")).await?;
         let mut omitted = self.omitted.lock().unwrap_or_else(PoisonError::into_inner);
         for (topic, options) in &mut all {
             for (option, _) in options.iter_mut().flat_map(|options| options.extract_if(.., |name, _| !self.follows(name))) {
@@ -256,18 +260,24 @@ impl Mirror<'_> {
     }
 
     /// The options that are copied, for those of `topics` that exist.
-    async fn options(&self, admin: &Admin, topics: &[String], with_defaults: bool) -> Result<BTreeMap<String, Result<Properties>>> {
+    async fn options(
+        &self,
+        admin: &Admin,
+        platform: Platform,
+        topics: &[String],
+        with_defaults: bool,
+    ) -> Result<BTreeMap<String, Result<Properties>>> {
         let mut options = BTreeMap::new();
         for (topic, entries) in admin.describe_configs(&topics.iter().map(ConfigResource::topic).collect::<Vec<_>>()).await? {
             let Some(entries) = unless_unknown(entries).transpose() else { continue };
             let is_copied = |entry: &ConfigEntry| {
-                // Each cluster has its own racks and its own object store.
-                let local = [milena_config::topic::LEADER_RACKS.row.name, milena_config::topic::REPLICATION_ROUTE.row.name];
-                let is_excluded = local.contains(&entry.name.as_str()) || self.excluded_options.is_match(&entry.name);
-                (with_defaults || entry.source == ConfigSource::Topic) && !entry.read_only && !is_excluded
+                (with_defaults || entry.source == ConfigSource::Topic) && !entry.read_only && !self.excluded_options.is_match(&entry.name)
             };
-            let copied =
-                |entries: Vec<_>| entries.into_iter().filter(is_copied).filter_map(|entry| Some((entry.name, entry.value?))).collect();
+            let translated = |entry: ConfigEntry| {
+                let value = Copier::Mirror.value(platform, &entry.name, entry.value.as_deref()?)?.to_owned();
+                Some((entry.name, value))
+            };
+            let copied = |entries: Vec<_>| entries.into_iter().filter(is_copied).filter_map(translated).collect();
             options.insert(topic.name, entries.map(copied));
         }
         Ok(options)
@@ -286,6 +296,12 @@ fn is_known(known: &BTreeSet<String>, topic: &str, option: &str) -> bool {
 async fn is_one_cluster(source: &Admin, target: &Admin) -> Result<bool> {
     let (source, target) = (source.describe_cluster().await?, target.describe_cluster().await?);
     Ok(source.id == target.id && source.nodes.iter().any(|node| target.nodes.contains(node)))
+}
+
+async fn foreign_platform(source: &Admin, target: &Admin) -> Result<Platform> {
+    let of_source = Platform::of_cluster(&source.describe_cluster().await?.id);
+    let of_target = Platform::of_cluster(&target.describe_cluster().await?.id);
+    Ok(if of_source == of_target { Platform::Kafka } else { of_source })
 }
 
 /// For those of `topics` that exist. One that is refused, such as for its name, counts as missing, and fails when it is created.

@@ -23,11 +23,15 @@ pub(super) struct AccessState {
 
 impl AccessState {
     pub(super) async fn read(admin: &Admin) -> Result<Self> {
+        Self::read_with(admin, admin.describe_scram_credentials(None).await?).await
+    }
+
+    /// `credentials` are by user name.
+    pub(super) async fn read_with(admin: &Admin, credentials: BTreeMap<String, Vec<ScramCredential>>) -> Result<Self> {
         let acls = match admin.describe_acls(&AclFilter::any()).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => None,
             acls => Some(acls?.into_iter().collect_by_insert()),
         };
-        let credentials = admin.describe_scram_credentials(None).await?;
         let credentials = credentials.into_iter().map(|(name, all)| (format!("{USER_PREFIX}{name}"), all)).collect_by_insert();
         let quotas = admin.describe_client_quotas(&[(USER_ENTITY.to_owned(), QuotaMatch::Any)]).await?;
         let principal =

@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_client::ErrorKind;
 use milena_client::admin::{Acl, AclPatternType, AclPermissionType, AclResourceType, Admin, ConfigResource, ConfigSource, QuotaMatch};
 use milena_config::acl::GROUP_PREFIX;
+use milena_config::transfer::{Copier, Platform};
 use milena_support::CollectByInsert;
 
 use super::access::{ALL_USERS, RESOURCES, USER_PREFIX, is_valid_host, is_valid_name};
@@ -32,11 +34,22 @@ pub(crate) async fn export(admin: &Admin) -> Result<Vec<String>> {
         }
     }
     lines.extend(topics(admin).await?);
-    lines.extend(principals(&AccessState::read(admin).await?));
+    let credentials = match admin.describe_scram_credentials(None).await {
+        Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
+            lines.extend([
+                String::new(),
+                "# Left out, because the cluster cannot list them: the users that have only a password".to_owned(),
+            ]);
+            Default::default()
+        }
+        credentials => credentials?,
+    };
+    lines.extend(principals(&AccessState::read_with(admin, credentials).await?));
     Ok(lines)
 }
 
 async fn topics(admin: &Admin) -> Result<Vec<String>> {
+    let platform = Platform::of_cluster(&admin.describe_cluster().await?.id);
     let listed = admin.list_topics().await?.into_iter().filter(|topic| !topic.internal);
     let names: Vec<String> = listed.map(|topic| topic.name).collect();
     let mut options = admin.describe_configs(&names.iter().map(ConfigResource::topic).collect::<Vec<_>>()).await?;
@@ -48,11 +61,8 @@ async fn topics(admin: &Admin) -> Result<Vec<String>> {
         lines.extend([format!("partitions = {}", partitions.len()), format!("replication.factor = {factor}")]);
         let entries = options.remove(&ConfigResource::topic(&name)).transpose()?.unwrap_or_default();
         for entry in entries.iter().filter(|entry| entry.source == ConfigSource::Topic) {
-            // A reassignment sets its throttles and removes them again.
-            let value = entry
-                .value
-                .as_deref()
-                .filter(|value| normalized(&entry.name, value).is_ok() && !entry.name.ends_with(".throttled.replicas"));
+            let value = entry.value.as_deref().and_then(|value| Copier::Export.value(platform, &entry.name, value));
+            let value = value.filter(|value| normalized(&entry.name, value).is_ok());
             let line = |value| format!("{} = {}", quoted(&entry.name), quoted(value));
             lines.push(value.map_or_else(|| left_out(format_args!("the option {}", entry.name)), line));
         }

@@ -21,7 +21,6 @@ use milena_client::{ConsumerConfig, ErrorCode, TopicPartition};
 use milena_support::CollectByInsert;
 use serde::Serialize;
 
-pub(super) use self::settings::LOCAL_OPTIONS;
 pub use self::settings::{covers, fence};
 use super::{LinkStatus, TopicFilter};
 

@@ -7,6 +7,7 @@ use milena_client::admin::{
     ConfigSource, QuotaEntity, QuotaMatch,
 };
 use milena_client::{ErrorCode, ErrorKind};
+use milena_config::transfer::{Copier, Platform};
 use milena_support::CollectByInsert;
 
 use super::{Comparison, Subject, Verdict};
@@ -28,20 +29,6 @@ const DATA_OPTIONS: [&str; 11] = [
     "retention.",
     "segment.bytes",
     "segment.ms",
-];
-/// The starts of the names of the options that describe a cluster's own brokers and disks, or that Kafka has removed.
-pub(in crate::link) const LOCAL_OPTIONS: [&str; 11] = [
-    "durability",
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-    "local.retention.",
-    "message.downconversion.enable",
-    "message.format.version",
-    "milena.leader.racks",
-    "milena.replication.route",
-    "milena.retention.paused.until.ms",
-    "min.insync.replicas",
-    "remote.",
 ];
 
 type Described = Result<Vec<ConfigEntry>, String>;
@@ -94,8 +81,9 @@ impl Comparison<'_> {
     }
 
     fn add_options(&mut self, name: String, described: &(Described, Described)) {
+        let source = Platform::of_cluster(&self.link.source_cluster_id);
         match described {
-            (Ok(theirs), Ok(ours)) => self.report.add_differences(Subject::Options, name, &option_differences(theirs, ours)),
+            (Ok(theirs), Ok(ours)) => self.report.add_differences(Subject::Options, name, &option_differences(source, theirs, ours)),
             (Err(error), _) => self.report.add(Subject::Options, name, Verdict::Unchecked, format!("in the source: {error}")),
             (_, Err(error)) => self.report.add(Subject::Options, name, Verdict::Unchecked, format!("here: {error}")),
         }
@@ -162,12 +150,15 @@ async fn describe(admin: &Admin, resources: &[ConfigResource]) -> Vec<Described>
     all
 }
 
-fn option_differences(theirs: &[ConfigEntry], ours: &[ConfigEntry]) -> Vec<String> {
+fn option_differences(source: Platform, theirs: &[ConfigEntry], ours: &[ConfigEntry]) -> Vec<String> {
     let starts_with = |entry: &ConfigEntry, starts: &[&str]| starts.iter().any(|start| entry.name.starts_with(start));
     let is_set = |entry: &ConfigEntry| [ConfigSource::Topic, ConfigSource::Group].contains(&entry.source);
-    let counts = |entry: &&ConfigEntry| (is_set(entry) || starts_with(entry, &DATA_OPTIONS)) && !starts_with(entry, &LOCAL_OPTIONS);
-    let mut wanted: BTreeMap<&str, &str> =
-        theirs.iter().filter(counts).filter_map(|it| Some((&*it.name, it.value.as_deref()?))).collect_by_insert();
+    let counts = |entry: &&ConfigEntry| is_set(entry) || starts_with(entry, &DATA_OPTIONS);
+    let mut wanted: BTreeMap<&str, &str> = theirs
+        .iter()
+        .filter(counts)
+        .filter_map(|it| Some((&*it.name, Copier::Verify.value(source, &it.name, it.value.as_deref()?)?)))
+        .collect_by_insert();
     if let Some(difference) = wanted.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_LIMITS {
             if wanted.get(name).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {

@@ -2,6 +2,7 @@
 
 use milena_config::settings::Settings;
 use milena_config::topic_config;
+use milena_config::transfer::{Copier, Platform};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
@@ -18,18 +19,6 @@ use crate::types::{LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId};
 
 /// How far a copy's leader epoch is raised above the source's, so that most elections there need no change here.
 const EPOCH_HEADROOM: i32 = 10;
-/// Options that describe this cluster's brokers and disks, and stay the operator's.
-const LOCAL_OPTIONS: [&str; 7] = [
-    "durability",
-    "milena.leader.racks",
-    "milena.replication.route",
-    "milena.retention.paused.until.ms",
-    "follower.replication.throttled.replicas",
-    "leader.replication.throttled.replicas",
-    "min.insync.replicas",
-];
-/// Kafka 4.0 removed these with the old message formats.
-const OBSOLETE_OPTIONS: [&str; 2] = ["message.downconversion.enable", "message.format.version"];
 /// These decide which records a topic accepts and keeps. They are always set on the copy, because the brokers here may have other defaults
 /// than the source, and than the controller.
 const DATA_OPTIONS: [&str; 14] = [
@@ -82,9 +71,7 @@ impl SourceOption {
 
 /// The options that a copy gets, under the names of Kafka 4.
 fn effective(options: &[SourceOption]) -> Values {
-    let is_copied = |option: &&SourceOption| {
-        option.is_relevant() && is_copied_option(&option.name) && !OBSOLETE_OPTIONS.contains(&option.name.as_str())
-    };
+    let is_copied = |option: &&SourceOption| option.is_relevant() && is_copied_option(&option.name);
     let mut values: Values = options.iter().filter(is_copied).map(|option| (option.name.clone(), option.value.clone())).collect();
     if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_LIMITS {
@@ -98,8 +85,7 @@ fn effective(options: &[SourceOption]) -> Values {
 
 /// Whether a link sets the option on its topics.
 pub(in crate::metadata) fn is_copied_option(name: &str) -> bool {
-    // Tiering depends on this cluster's object store.
-    !LOCAL_OPTIONS.contains(&name) && !name.starts_with("remote.") && !name.starts_with("local.retention.")
+    !Copier::Link.leaves_out(Platform::Kafka, name)
 }
 
 /// The entry that is being built.

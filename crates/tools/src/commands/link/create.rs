@@ -20,6 +20,9 @@ impl Creation {
         let admin = settings.clone().admin(context).await?;
         let refusal = match link::call(&admin, &self.request()).await {
             Err(refusal @ LinkError::Refused { is_temporary: false, .. }) => refusal,
+            Err(error @ LinkError::Refused { .. }) if self.source.options.is_empty() => {
+                return rejected(format!("{error}; if the source needs TLS or a login, add --source-config or --source-profile"));
+            }
             created => return Ok(created?),
         };
         let is_selected = TopicFilter::new(&self.selection.topics, &self.selection.exclude).is_ok_and(|it| it.selects(SCHEMAS_TOPIC));

@@ -113,6 +113,11 @@ fn summarized(findings: &[link::Finding]) -> Vec<link::Finding> {
     lines
 }
 
+/// A failover has no obstacles but unready copies, and reports everything else as notes.
+fn has_problems_after_failover(link: &LinkStatus) -> bool {
+    link.losses.as_ref().is_some_and(|losses| !losses.problems.is_empty() || !losses.stopped.is_empty())
+}
+
 /// A `rehearsal` succeeds despite the obstacles that end when the clients have switched, if every copy is in contact with the source.
 fn conclude(context: &mut Context, link: &LinkStatus, accepted: &BTreeSet<FindingKind>, rehearsal: bool, output: &Output) -> Result<()> {
     let is_copying = link.partitions.iter().all(|partition| partition.lag().is_some() && partition.problem.is_none());
@@ -130,6 +135,8 @@ fn conclude(context: &mut Context, link: &LinkStatus, accepted: &BTreeSet<Findin
             let lag: i64 = link.partitions.iter().filter_map(link::PartitionStatus::lag).sum();
             outln!(context, "Nothing lasting stands in the way for the {size} of link {name}.");
             outln!(context, "`promote` will wait until the source is quiet and the copies have caught up; their lag is {lag}.");
+        } else if count == 0 && !rehearsal && has_problems_after_failover(link) {
+            outln!(context, "A failover can make the {size} of link {name} writable, but it solves none of the problems above.");
         } else if count == 0 {
             outln!(context, "Nothing stands in the way for the {size} of link {name}.");
         }

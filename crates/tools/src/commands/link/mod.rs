@@ -16,7 +16,7 @@ mod way_back;
 use std::collections::BTreeSet;
 
 use milena_admin::link::verify::Depth;
-use milena_admin::link::{self, FindingKind, LinkError, LinkRequest, LinkStatus, Selection};
+use milena_admin::link::{self, FindingKind, LinkError, LinkRequest, LinkStatus, Selection, SourceSettings};
 use milena_client::admin::Admin;
 
 use self::create::Creation;
@@ -181,7 +181,7 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
             return Ok(());
         }
         Command::Update { name, source, topics, exclude, groups, throttle } => {
-            let source = source.settings(context)?;
+            let source = updated_source(source, &name, &connection, context).await?;
             let selects = topics.is_some() || exclude.is_some() || groups.is_some();
             match (selects, source.is_some() || throttle.is_some()) {
                 (true, false) => LinkRequest::Select { name, topics, exclude, groups },
@@ -223,6 +223,20 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
     let links = link::call(&connection.admin(context).await?, &request).await?;
     report::changed(context, &links);
     Ok(())
+}
+
+/// New credentials without an address are for the link's present one.
+async fn updated_source(
+    given: SourceArguments,
+    name: &str,
+    connection: &Connection,
+    context: &mut Context,
+) -> Result<Option<SourceSettings>> {
+    let mut source = given.for_client(context)?;
+    if let Some(source) = source.as_mut().filter(|source| source.bootstrap_servers.is_empty()) {
+        source.bootstrap_servers = status_of(&connection.admin(context).await?, name).await?.source_bootstrap_servers;
+    }
+    Ok(source)
 }
 
 async fn status_of(admin: &Admin, name: &str) -> Result<LinkStatus> {

@@ -20,13 +20,14 @@ use milena_client::{ErrorCode, TopicPartition};
 use milena_support::CollectByInsert;
 
 use self::local_options::LocalOptions;
-use super::source::{self, SourceArguments};
-use super::way_back::WayBack;
-use super::{report, schemas, status_of, verify};
+use super::source::SourceArguments;
+use super::way_back::{self, WayBack};
+use super::{report, saving, schemas, status_of, verify};
 use crate::arguments::join;
 use crate::connect::Settings;
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected, usage};
+use crate::profile::PROTOCOL;
 
 /// No topic has the empty name.
 const NO_TOPICS: &str = "";
@@ -47,6 +48,9 @@ pub(super) struct Reverse {
     /// Append the new records to the source's topics instead of linking them back. A Kafka source always gets this.
     #[arg(long)]
     append: bool,
+    /// The source's ends before an earlier run that appended without storing its progress, separated by commas.
+    #[arg(long, value_name = "TOPIC-PARTITION=OFFSET", value_delimiter = ',', value_parser = way_back::parse_start)]
+    resume_from: Vec<(TopicPartition, i64)>,
     /// Go on although the source has records or group offsets that this cluster lacks.
     #[arg(long)]
     accept_loss: bool,
@@ -65,23 +69,22 @@ impl Reverse {
         if !ended.is_finished() {
             return rejected(format!("link {} is {}; promote it or fail over first", ended.name, ended.state));
         }
-        let given = self.source.for_client(context)?;
-        let given = source::or_saved(given, &ended, context)?;
-        let source_settings = verify::source_settings(&ended, given.as_ref())?;
+        let (source_settings, source_flags) = reach_source(self.source, &ended, context)?;
         let source = verify::connect_source(&source_settings).await?;
         check_identity(source.admin(), &ended).await?;
         if self.append || matches!(link::call(source.admin(), &LinkRequest::Status { name: None }).await, Err(LinkError::Unsupported)) {
             if self.reverse_bootstrap_server.is_some() || self.reverse_config.is_some() {
                 return usage("the command appends the records itself, so it takes no --reverse-bootstrap-server or --reverse-config");
             }
-            let way_back = WayBack { ended: &ended, accepts_loss: self.accept_loss, executes: self.execute };
+            let starts = self.resume_from.into_iter().collect_by_insert();
+            let way_back =
+                WayBack { ended: &ended, accepts_loss: self.accept_loss, executes: self.execute, starts, source_flags: &source_flags };
             return way_back.run(&settings, &source_settings, context).await;
         }
-        let back = SourceArguments::new(self.reverse_bootstrap_server, self.reverse_config).for_client(context)?;
-        let mut back = back.unwrap_or_default();
-        if back.bootstrap_servers.is_empty() {
-            settings.bootstrap(context.mode)?.clone_into(&mut back.bootstrap_servers);
+        if !self.resume_from.is_empty() {
+            return usage("--resume-from needs --append");
         }
+        let back = reverse_connection(SourceArguments::new(self.reverse_bootstrap_server, self.reverse_config), &settings, context)?;
         let earlier = earlier_attempt(source.admin(), &admin, &ended).await?;
         let mut options = LocalOptions::saved(&ended, source.admin(), &source_settings, context).await;
 
@@ -101,7 +104,7 @@ impl Reverse {
             let ends = ends_of(source.admin(), &topics).await?;
             let differs = compare(&source, &verify::side(&settings)?, &ended, &topics, context).await?;
             if differs {
-                advice::print_saving(source.admin(), source_settings.bootstrap(context.mode)?, &ended, &ends, context).await;
+                advice::print_saving(source.admin(), &source_flags, &ended, &ends, context).await;
                 schemas::print_lost(&ended, &settings, &source_settings, context).await?;
             }
             if differs && !self.accept_loss {
@@ -129,6 +132,28 @@ impl Reverse {
     }
 }
 
+/// The client options for the source, and the flags that give another command the same ones.
+fn reach_source(arguments: SourceArguments, ended: &LinkStatus, context: &mut Context) -> Result<(Settings, String)> {
+    let arguments = arguments.or_saved_profile(ended, context)?;
+    let login_flag = arguments.login_flag();
+    let settings = verify::source_settings(ended, arguments.for_client(context)?.as_ref())?;
+    let flags = format!("--bootstrap-server {}{login_flag}", saving::shell_word(settings.bootstrap(context.mode)?));
+    Ok((settings, flags))
+}
+
+/// How the new link reaches this cluster. `own` are the options of this command.
+fn reverse_connection(arguments: SourceArguments, own: &Settings, context: &mut Context) -> Result<link::SourceSettings> {
+    let mut back = arguments.for_client(context)?.unwrap_or_default();
+    if back.bootstrap_servers.is_empty() {
+        own.bootstrap(context.mode)?.clone_into(&mut back.bootstrap_servers);
+    }
+    let is_secured = own.get(PROTOCOL).is_some_and(|protocol| !protocol.eq_ignore_ascii_case("PLAINTEXT"));
+    if is_secured && back.options.is_empty() {
+        context.warn("this command uses TLS or a login, but the new link gets neither; give it a client's file with --reverse-config");
+    }
+    Ok(back)
+}
+
 async fn check_identity(source: &Admin, ended: &LinkStatus) -> Result<()> {
     let found = source.describe_cluster().await?.id;
     if found != ended.source_cluster_id {
@@ -143,9 +168,10 @@ async fn create_empty_link(source: &Admin, ended: &LinkStatus, back: link::Sourc
     (selection.topics, selection.exclude) = (NO_TOPICS.to_owned(), String::new());
     selection.acls &= !is_mutual;
     selection.quotas &= !is_mutual;
+    let remedy = if back.options.is_empty() { "; if this cluster needs TLS or a login, add --reverse-config" } else { "" };
     let create = LinkRequest::Create { name: ended.name.clone(), source: back, selection, bytes_per_second: 0 };
     let created = link::call(source, &create).await.map(drop);
-    created.map_err(|error| Failure::Rejected(format!("the source cannot link this cluster, so nothing was deleted: {error}")))
+    created.map_err(|error| Failure::Rejected(format!("the source cannot link this cluster, so nothing was deleted: {error}{remedy}")))
 }
 
 /// Restores the options of the source's topics, and removes the link that has ended.

@@ -11,7 +11,7 @@ use crate::context::Context;
 const COMMANDS_LISTED_MAX: usize = 50;
 
 /// Prints the commands that save what the source has beyond the copies. `ends` are the source's. Returns whether there are any.
-pub(super) fn print_commands(address: &str, ended: &LinkStatus, ends: &Offsets, context: &mut Context) -> bool {
+pub(super) fn print_commands(source_flags: &str, ended: &LinkStatus, ends: &Offsets, context: &mut Context) -> bool {
     let mut first_lost = Offsets::new();
     for row in &ended.partitions {
         first_lost.extend(row.copy_end.map(|end| (TopicPartition::new(&row.topic, row.partition), end)));
@@ -29,10 +29,9 @@ pub(super) fn print_commands(address: &str, ended: &LinkStatus, ends: &Offsets, 
         (first.unwrap_or(0) < *end).then(|| {
             format!(
                 "  milena consume {} --partition {} --offset {offset} --to-end --isolation-level read_committed --output json \
-                 --bootstrap-server {} > {partition}.jsonl",
+                 {source_flags} > {partition}.jsonl",
                 partition.topic(),
-                partition.partition(),
-                printable(address)
+                partition.partition()
             )
         })
     };
@@ -53,4 +52,10 @@ pub(super) fn print_commands(address: &str, ended: &LinkStatus, ends: &Offsets, 
          ones, so in a compacted topic they replace newer values."
     );
     true
+}
+
+/// Quotes `text` if a shell would not take it as one literal word.
+pub(super) fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || "-_.,:/".contains(character));
+    if is_plain { text.to_owned() } else { format!("'{}'", printable(text).replace('\'', r"'\''")) }
 }

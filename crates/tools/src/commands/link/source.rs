@@ -10,6 +10,7 @@ use milena_admin::link::{LinkStatus, SourceSettings};
 use milena_config::providers;
 use milena_security::{ClientSecurity, SystemHost, read_file};
 
+use super::saving::shell_word;
 use crate::arguments::join;
 use crate::context::Context;
 use crate::failure::{Failure, Result, usage};
@@ -47,24 +48,42 @@ pub(super) struct SourceArguments {
 
 /// `given`, or else the saved profile that has the address of a secured link's source.
 pub(super) fn or_saved(given: Option<SourceSettings>, link: &LinkStatus, context: &mut Context) -> Result<Option<SourceSettings>> {
-    let Some(store) = Store::locate().ok().filter(|_| given.is_none() && link.has_source_options) else { return Ok(given) };
-    let mut names = store.names()?;
-    names.retain(|name| store.read(context, name).is_ok_and(|options| profile::address(&options) == Some(&link.source_bootstrap_servers)));
-    if names.len() > 1 {
-        // A promotion or failover goes on without the comparison.
-        context.warn(format_args!("several profiles have the source's address ({}); choose one with --source-profile", join(names, ", ")));
-        return Ok(None);
+    if given.is_some() {
+        return Ok(given);
     }
-    if let Some(name) = names.pop() {
-        context.note(format_args!("Using the profile {name} for the source."));
-        return SourceArguments { source_profile: Some(name), ..SourceArguments::new(None, None) }.for_client(context);
-    }
-    Ok(None)
+    SourceArguments::new(None, None).or_saved_profile(link, context)?.for_client(context)
 }
 
 impl SourceArguments {
     pub(super) fn new(source_bootstrap_server: Option<String>, source_config: Option<PathBuf>) -> Self {
         Self { source_bootstrap_server, source_config, source_profile: None }
+    }
+
+    /// Without any flag, chooses the saved profile that has the address of a secured link's source.
+    pub(super) fn or_saved_profile(self, link: &LinkStatus, context: &mut Context) -> Result<Self> {
+        let has_flag = self.source_bootstrap_server.is_some() || self.source_config.is_some() || self.source_profile.is_some();
+        let Some(store) = Store::locate().ok().filter(|_| !has_flag && link.has_source_options) else { return Ok(self) };
+        let mut names = store.names()?;
+        names.retain(|name| {
+            store.read(context, name).is_ok_and(|options| profile::address(&options) == Some(&link.source_bootstrap_servers))
+        });
+        if names.len() > 1 {
+            // A promotion or failover goes on without the comparison.
+            let names = join(names, ", ");
+            context.warn(format_args!("several profiles have the source's address ({names}); choose one with --source-profile"));
+            return Ok(self);
+        }
+        names.iter().for_each(|name| context.note(format_args!("Using the profile {name} for the source.")));
+        Ok(Self { source_profile: names.pop(), ..self })
+    }
+
+    /// The flag that gives another command the same login, after a space. Empty for none.
+    pub(super) fn login_flag(&self) -> String {
+        match (&self.source_profile, &self.source_config) {
+            (Some(name), _) => format!(" --profile {}", shell_word(name)),
+            (None, Some(path)) => format!(" --command-config {}", shell_word(&path.to_string_lossy())),
+            (None, None) => String::new(),
+        }
     }
 
     /// `None` if neither flag is given.

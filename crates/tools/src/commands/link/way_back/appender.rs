@@ -56,8 +56,7 @@ impl Appender {
             if offset != tally.source_end && !self.tolerates_other_writers {
                 return rejected(format!("the last batch may be there twice, because {OTHER_WRITER}"));
             }
-            sent.own_offset.into_iter().for_each(|own_offset| tally.on_copy(own_offset, offset));
-            tally.source_end += 1;
+            tally.on_acknowledged(sent.own_offset, offset);
         }
         Ok(())
     }

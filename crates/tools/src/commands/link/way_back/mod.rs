@@ -2,14 +2,17 @@
 //!
 //! It deletes no record in either cluster, and may be repeated at any point.
 //!
-//! Reading order: `scope` and `permissions` (what to do), `tail` (the decisions), `pass` and `appender` (the copy), `summary` (the output).
+//! Reading order: `scope` and `permissions` (what to do), `tail` and `matching` (the decisions), `pass` and `appender` (the copy),
+//! `progress` and `resume` (what a later run needs), `summary` (the output).
 
 mod appender;
 mod deleted_keys;
 mod groups;
+mod matching;
 mod pass;
 mod permissions;
 mod progress;
+mod resume;
 mod scope;
 mod summary;
 mod tail;
@@ -17,6 +20,7 @@ mod tail;
 use std::collections::BTreeSet;
 
 use milena_admin::link::LinkStatus;
+use milena_admin::partitions::Offsets;
 use milena_client::Producer;
 
 use self::appender::OTHER_WRITER;
@@ -24,20 +28,25 @@ use self::groups::{Group, Positions};
 use self::pass::{Copying, Pass};
 use self::permissions::{Intent, Permissions};
 use self::progress::{Earlier, Recorder};
+pub(super) use self::resume::parse_start;
 use self::scope::{Others, Scope, Side};
-use self::tail::{Tail, Tallies};
+use self::tail::{History, Tail, Tallies};
 use super::report::{count, printable};
 use super::{saving, schemas};
 use crate::arguments::join;
 use crate::connect::Settings;
 use crate::context::Context;
-use crate::failure::{Failure, Result, rejected};
+use crate::failure::{Result, rejected};
 
 /// What the command line asks for.
 pub(super) struct WayBack<'a> {
     pub(super) ended: &'a LinkStatus,
     pub(super) accepts_loss: bool,
     pub(super) executes: bool,
+    /// The offsets of `--resume-from`.
+    pub(super) starts: Offsets,
+    /// The flags with which another command reaches the source.
+    pub(super) source_flags: &'a str,
 }
 
 /// What both clusters had before any change.
@@ -59,15 +68,22 @@ impl Plan {
 
 impl WayBack<'_> {
     pub(super) async fn run(&self, own: &Settings, source: &Settings, context: &mut Context) -> Result<()> {
-        let plan = Box::pin(self.plan(own, source)).await?;
+        let mut plan = Box::pin(self.plan(own, source)).await?;
         plan.permissions.unchecked.iter().for_each(|unchecked| context.warn(unchecked));
         if !plan.permissions.missing.is_empty() {
             let missing = join(&plan.permissions.missing, ", ");
             return rejected(format!("nothing was changed, because this user lacks permissions in the source; grant it {missing}"));
         }
+        let mut recorder = None;
+        if self.executes {
+            let created = Recorder::create(&plan.own.admin, Producer::new(plan.own.producer.clone())?, &plan.earlier).await;
+            distrust_unless_stored(&mut plan.tails, &created);
+            recorder = Some(created);
+        }
         // Only records that the source has beyond the stored progress can be an obstacle.
         let to_compare = plan.tails.iter().filter(|tail| !self.executes || !tail.unrecorded().theirs.is_empty()).collect();
         let compared = summary::with_progress(context, Pass { own: &plan.own, source: &plan.source, copying: None }, to_compare).await?;
+        resume::refuse_doubt(&plan.tails, &compared)?;
         let obstacle = plan.tails.iter().find_map(|tail| tail.obstacle(compared.get(&tail.partition)?)).filter(|_| !self.accepts_loss);
         if !self.executes || obstacle.is_some() {
             summary::table(context, &compared);
@@ -76,15 +92,15 @@ impl WayBack<'_> {
         if obstacle.is_some() {
             let later = plan.tails.iter().filter(|tail| !tail.unrecorded().theirs.is_empty());
             let ends = later.map(|tail| (tail.partition.clone(), tail.theirs.end)).collect();
-            saving::print_commands(source.bootstrap(context.mode)?, self.ended, &ends, context);
+            saving::print_commands(self.source_flags, self.ended, &ends, context);
         }
         schemas::print_lost(self.ended, own, source, context).await?;
         obstacle.map_or(Ok(()), rejected)?;
         for group in &plan.others.groups_ahead {
             outln!(context, "Group {:?} has gone on here in topics of a later wave, and gets those offsets too.", group.listed.id);
         }
-        if self.executes {
-            Box::pin(self.execute(&plan, &compared, context)).await?;
+        if let Some(recorder) = &recorder {
+            Box::pin(self.execute(&plan, recorder, &compared, context)).await?;
             return self.conclude(&plan, context).await;
         }
         if plan.permissions.has_fences() {
@@ -98,10 +114,9 @@ impl WayBack<'_> {
     async fn plan(&self, own: &Settings, source_settings: &Settings) -> Result<Plan> {
         let (own, source) = (Side::new(own)?, Side::new(source_settings)?);
         let scope = Scope::read(self.ended, &own).await?;
-        let unreadable =
-            |failure| Failure::Rejected(format!("cannot read the progress in this cluster's topic {}: {failure}", progress::TOPIC));
-        let earlier = Earlier::read(&own.admin, &mut own.reader()?).await.map_err(unreadable)?;
-        let tails = scope.tails(self.ended, &earlier, &source).await?;
+        let earlier = Earlier::read(&own.admin, &mut own.reader()?).await?;
+        let tails = scope.tails(self.ended, &earlier, &self.starts, &source).await?;
+        resume::check_starts(&self.starts, &tails)?;
         let others = scope.others(self.ended, &own, &source).await?;
         let groups: Vec<&Group> = scope.groups.iter().chain(&others.groups_ahead).collect();
         let intent = Intent { ended: self.ended, scope: &scope, tails: &tails, groups: &groups };
@@ -109,30 +124,35 @@ impl WayBack<'_> {
         Ok(Plan { own, source, scope, others, earlier, tails, permissions })
     }
 
-    async fn execute(&self, plan: &Plan, compared: &Tallies, context: &mut Context) -> Result<()> {
+    async fn execute(&self, plan: &Plan, recorder: &Recorder, compared: &Tallies, context: &mut Context) -> Result<()> {
         let Plan { own, source, scope, .. } = plan;
         plan.permissions.lift_fences(&source.admin, self.ended).await?;
         if plan.permissions.has_fences() {
             outln!(context, "Lifted the fence in the source.");
         }
-        let recorder = Recorder::create(&own.admin, Producer::new(own.producer.clone())?).await;
         scope::create_partitions(scope, own, source).await?;
-        let tails = scope.tails(self.ended, &plan.earlier, source).await?;
-        if !self.accepts_loss && tails.iter().zip(&plan.tails).any(|(now, before)| now.theirs != before.theirs) {
+        let mut tails = scope.tails(self.ended, &plan.earlier, &self.starts, source).await?;
+        distrust_unless_stored(&mut tails, recorder);
+        let has_grown = tails.iter().zip(&plan.tails).any(|(now, before)| now.theirs != before.theirs);
+        // After the ends, so that another run's records among them come with its progress.
+        let stored = Earlier::read(&own.admin, &mut own.reader()?).await?;
+        if stored.differs_from(&plan.earlier, tails.iter().map(|tail| tail.key.as_str())) || (has_grown && !self.accepts_loss) {
             return rejected(format!("nothing was appended, because {OTHER_WRITER}"));
         }
-        let copying = Some(Copying { recorder: &recorder, compared, accepts_loss: self.accepts_loss });
-        let copied = summary::with_progress(context, Pass { own, source, copying }, tails.iter().collect()).await;
-        recorder.warn_of_failure(context);
-        let copied = copied?;
+        if let Some(cause) = &recorder.failure {
+            resume::print_starts(cause, &tails, compared, context);
+        }
+        let copying = Some(Copying { recorder, accepts_loss: self.accepts_loss });
+        let copied = summary::with_progress(context, Pass { own, source, copying }, tails.iter().collect()).await?;
         summary::table(context, &copied);
+        summary::balance(context, &copied, &source.ends(&scope.topics).await?)?;
         for group in &scope.groups {
             group.commit(&source.admin, translated(&group.positions, &copied), context).await?;
         }
         for group in &plan.others.groups_ahead {
             group.commit(&source.admin, group.positions.clone(), context).await?;
         }
-        outln!(context, "\nAppended {} to the source, and set the offsets of {} there.", summary::records(&copied), plan.groups());
+        outln!(context, "Appended {} to the source, and set the offsets of {} there.", summary::records(&copied), plan.groups());
         summary::shifted_offsets(context, &tails, &copied);
         Ok(())
     }
@@ -149,6 +169,13 @@ impl WayBack<'_> {
         outln!(context, "Start the clients on the source. Changes of ACLs, quotas, users and options since the promotion are not copied.");
         outln!(context, "Then run `milena link delete {}`, because the link takes the appended records for late writes.", self.ended.name);
         Ok(())
+    }
+}
+
+/// If this run cannot store its progress, an earlier one may not have been able to either.
+fn distrust_unless_stored(tails: &mut [Tail], recorder: &Recorder) {
+    for tail in tails.iter_mut().filter(|tail| recorder.failure.is_some() && tail.history == History::Untouched) {
+        tail.history = History::Unknown;
     }
 }
 

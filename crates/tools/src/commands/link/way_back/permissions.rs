@@ -124,7 +124,7 @@ async fn needs(intent: &Intent<'_>, source: &Side) -> Result<BTreeMap<String, BT
     for tail in intent.tails {
         let operations = needs.entry(tail.partition.topic().to_owned()).or_default();
         let appends = !tail.unrecorded().own.is_empty();
-        let reads = !tail.positions.is_empty() || !tail.to_read().theirs.is_empty() || (appends && tail.is_compacted);
+        let reads = !tail.positions.is_empty() || !tail.unrecorded().theirs.is_empty() || (tail.is_compacted && !tail.is_settled());
         let adding = if topics.contains(tail.partition.topic()) { Alter } else { Create };
         operations.extend(appends.then_some(Write).into_iter().chain(reads.then_some(Read)));
         operations.extend((!present.contains_key(&tail.partition)).then_some(adding));

@@ -3,17 +3,19 @@
 //! The contents of the two clusters cannot show that, because either may have compacted or expired the copied records.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::OnceLock;
 
 use milena_client::admin::{Admin, NewTopic};
 use milena_client::{ConsumerRecord, ErrorCode, Producer, ProducerRecord};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::link::reader::{Reader, read_all};
-use crate::context::Context;
-use crate::failure::Result;
+use crate::failure::{Failure, Result};
 
 pub(super) const TOPIC: &str = "__milena_link_reverse";
+/// The key of a record that shows that the topic's creator stores the source's end before it appends. Release 0.10.0 did not.
+const CREATED_KEY: &str = "created";
+/// The key of a record that only tests whether the topic can be written.
+const PROBE_KEY: &str = "probe";
 
 /// The state of one partition as far as it is copied. The default stands for none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +32,18 @@ pub(super) struct Progress {
     /// The source's offset for the positions that the groups had here.
     #[serde(default)]
     pub(super) translated: BTreeMap<i64, i64>,
+    /// Releases before 0.11.0 did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stage: Option<Stage>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// The source may have copies from `source_end` on.
+    Appending,
+    /// The run has appended nothing beyond `source_end`.
+    Complete,
 }
 
 impl Progress {
@@ -50,56 +64,83 @@ impl Progress {
 
 /// The progress that earlier runs have stored.
 #[derive(Debug, Default)]
-pub(super) struct Earlier(HashMap<Vec<u8>, Progress>);
+pub(super) struct Earlier {
+    by_key: HashMap<Vec<u8>, Progress>,
+    has_topic: bool,
+    has_created_record: bool,
+}
 
 impl Earlier {
     pub(super) async fn read(admin: &Admin, reader: &mut Reader) -> Result<Self> {
-        let mut earlier = Self::default();
+        let mut earlier = Self { has_topic: admin.list_topics().await?.iter().any(|topic| topic.name == TOPIC), ..Self::default() };
         let parse = |record: &ConsumerRecord| Some((record.key()?.to_vec(), Progress::parse(record.value()?)?));
-        read_all(admin, reader, TOPIC, |record| earlier.0.extend(parse(record))).await?;
+        let take = |record: &ConsumerRecord| {
+            earlier.has_created_record |= record.key() == Some(CREATED_KEY.as_bytes());
+            earlier.by_key.extend(parse(record));
+        };
+        let read = read_all(admin, reader, TOPIC, take).await;
+        read.map_err(|failure| Failure::Rejected(format!("cannot read the progress in this cluster's topic {TOPIC}: {failure}")))?;
         Ok(earlier)
     }
 
     /// Progress beyond the source's present end does not count, because the source has lost those records.
     pub(super) fn get(&self, key: &str, source_end: i64) -> Progress {
-        self.0.get(key.as_bytes()).filter(|progress| progress.source_end <= source_end).cloned().unwrap_or_default()
+        self.by_key.get(key.as_bytes()).filter(|progress| progress.source_end <= source_end).cloned().unwrap_or_default()
+    }
+
+    /// Whether [`Earlier::get`] accounts for every run that could store progress.
+    pub(super) fn is_complete(&self, key: &str, source_end: i64) -> bool {
+        match self.by_key.get(key.as_bytes()) {
+            Some(progress) => progress.stage.is_some() && progress.source_end <= source_end,
+            None => self.has_created_record || !self.has_topic,
+        }
+    }
+
+    /// Whether another run has stored progress for one of `keys` between the two readings.
+    pub(super) fn differs_from<'a>(&self, other: &Self, mut keys: impl Iterator<Item = &'a str>) -> bool {
+        keys.any(|key| self.by_key.get(key.as_bytes()) != other.by_key.get(key.as_bytes()))
     }
 }
 
-/// Stores progress for later runs. A failure does not stop the way back, because only a repeated run needs the progress.
+/// Stores progress for later runs.
 pub(super) struct Recorder {
     producer: Producer,
-    failure: OnceLock<milena_client::Error>,
+    /// Why this run stores nothing. It goes on, because only a repeated run needs the progress.
+    pub(super) failure: Option<milena_client::Error>,
 }
 
 impl Recorder {
-    pub(super) async fn create(admin: &Admin, producer: Producer) -> Self {
+    pub(super) async fn create(admin: &Admin, producer: Producer, earlier: &Earlier) -> Self {
+        let mut recorder = Self { producer, failure: None };
+        recorder.failure = recorder.prepare(admin, earlier).await.err();
+        recorder
+    }
+
+    async fn prepare(&self, admin: &Admin, earlier: &Earlier) -> milena_client::Result<()> {
+        if earlier.has_topic {
+            return self.send(PROBE_KEY, "").await;
+        }
         let topic = NewTopic::new(TOPIC).partitions(1).config("cleanup.policy", "compact");
-        let error = admin.try_create_topics(&[topic]).await.and_then(|created| created.all()).err();
-        let error = error.filter(|error| error.code() != Some(ErrorCode::TopicAlreadyExists));
-        Self { producer, failure: error.map_or_else(OnceLock::new, OnceLock::from) }
-    }
-
-    pub(super) async fn store(&self, key: &str, progress: &Progress) {
-        let value = serde_json::to_string(progress).expect("its keys are numbers");
-        let send = async {
-            drop(self.producer.send(ProducerRecord::new(TOPIC).partition(0).key(key.as_bytes()).value(value.as_bytes())).await?);
-            self.producer.flush().await
-        };
-        if self.failure.get().is_none()
-            && let Err(error) = send.await
-        {
-            self.failure.get_or_init(|| error);
+        match admin.try_create_topics(&[topic]).await?.all() {
+            Ok(_) => self.send(CREATED_KEY, "").await,
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => self.send(PROBE_KEY, "").await,
+            Err(error) => Err(error),
         }
     }
 
-    pub(super) fn warn_of_failure(&self, context: &mut Context) {
-        if let Some(error) = self.failure.get() {
-            context.warn(format!(
-                "the progress was not stored in this cluster's topic {TOPIC}: {error}. Until a run can create and write it, a later run \
-                 may take the appended records for the source's own"
-            ));
+    pub(super) async fn store(&self, key: &str, progress: &Progress) -> Result<()> {
+        if self.failure.is_some() {
+            return Ok(());
         }
+        let sent = self.send(key, &serde_json::to_string(progress).expect("its keys are numbers")).await;
+        sent.map_err(|error| Failure::Rejected(format!("cannot store the progress in this cluster's topic {TOPIC}: {error}")))
+    }
+
+    /// A flush that another partition's task has begun may have taken this record's error, so its own delivery decides.
+    async fn send(&self, key: &str, value: &str) -> milena_client::Result<()> {
+        let delivery = self.producer.send(ProducerRecord::new(TOPIC).partition(0).key(key.as_bytes()).value(value.as_bytes())).await?;
+        self.producer.flush().await?;
+        delivery.await.map(drop)
     }
 }
 
@@ -113,7 +154,19 @@ mod tests {
         let stored = Progress::parse(br#"{"own_end":9,"source_end":7,"accepted":[[2,3],[5,6]]}"#).unwrap();
         assert_eq!(Progress::parse(&serde_json::to_vec(&progress).unwrap()).as_ref(), Some(&stored));
         assert_eq!(Vec::from_iter((1..9).filter(|offset| stored.has_appended(*offset))), [1, 3, 4, 6]);
-        let earlier = Earlier(HashMap::from([(b"key".to_vec(), stored)]));
+        let earlier = Earlier { by_key: HashMap::from([(b"key".to_vec(), stored)]), ..Earlier::default() };
         assert_eq!([earlier.get("key", 7), earlier.get("key", 6)], [progress, Progress::default()]);
+    }
+
+    #[test]
+    fn only_progress_with_a_stage_accounts_for_every_run() {
+        let of_0_10 = br#"{"own_end":9,"source_end":7,"accepted":[],"keeps_offsets":false,"translated":{"8":6}}"#;
+        let of_0_11 = br#"{"own_end":9,"source_end":7,"accepted":[],"keeps_offsets":false,"translated":{"8":6},"stage":"appending"}"#;
+        let by_key = [("old", &of_0_10[..]), ("new", of_0_11)].map(|(key, value)| (key.into(), Progress::parse(value).unwrap())).into();
+        let mut earlier = Earlier { by_key, has_topic: true, has_created_record: false };
+        assert_eq!(["old", "new", "absent"].map(|key| earlier.is_complete(key, 7)), [false, true, false]);
+        assert_eq!(["old", "new"].map(|key| earlier.get(key, 7).translate(8)), [Some(6); 2]);
+        earlier.has_created_record = true;
+        assert_eq!([earlier.is_complete("absent", 7), earlier.is_complete("new", 6)], [true, false]);
     }
 }

@@ -6,12 +6,12 @@ use milena_admin::link::{self, LinkRequest, LinkStatus};
 use milena_admin::partitions::{Offsets, look_up};
 use milena_client::admin::{Admin, ConfigResource, ConfigSource, NewTopic, OffsetSpec};
 use milena_client::{ConsumerConfig, ProducerConfig, TopicPartition, Uuid};
-use milena_config::topic::{MIN_INSYNC_REPLICAS, is_site_option};
+use milena_config::transfer::{Copier, Platform};
 use milena_support::CollectByInsert;
 
 use super::groups::Group;
 use super::progress::{self, Earlier};
-use super::tail::Tail;
+use super::tail::{History, Tail};
 use crate::commands::link::reader::Reader;
 use crate::commands::link::reverse::{ends_of, filter_of};
 use crate::connect::Settings;
@@ -106,8 +106,8 @@ impl Scope {
         Ok(others)
     }
 
-    /// The tail of each partition, with the source's present ends.
-    pub(super) async fn tails(&self, ended: &LinkStatus, earlier: &Earlier, source: &Side) -> Result<Vec<Tail>> {
+    /// The tail of each partition, with the source's present ends. `starts` are those of `--resume-from`.
+    pub(super) async fn tails(&self, ended: &LinkStatus, earlier: &Earlier, starts: &Offsets, source: &Side) -> Result<Vec<Tail>> {
         let (source_ids, source_ends) = (source.topics().await?, source.ends(&self.topics).await?);
         let linked = ended.partitions.iter().filter_map(|it| Some((TopicPartition::new(&it.topic, it.partition), it.copy_end?)));
         let (link_ends, mut tails) = (linked.collect::<Offsets>(), Vec::new());
@@ -131,7 +131,9 @@ impl Scope {
             // A topic that is created again in either cluster, or a second migration, starts without progress.
             let [own_id, source_id] = [&self.ids, &source_ids].map(|ids| ids.get(partition.topic()).copied().unwrap_or_default());
             let key = format!("{partition} {own_id} {source_id} {base}");
+            let is_complete = earlier.is_complete(&key, source_end);
             let earlier = earlier.get(&key, source_end);
+            let history = History::of(&earlier, starts.get(partition).copied(), is_complete);
             let is_copy = link_ends.contains_key(&TopicPartition::new(partition.topic(), 0));
             tails.push(Tail {
                 partition: partition.clone(),
@@ -142,6 +144,7 @@ impl Scope {
                 is_compacted,
                 is_copy,
                 earlier,
+                history,
             });
         }
         Ok(tails)
@@ -171,7 +174,7 @@ pub(super) async fn create_partitions(scope: &Scope, own: &Side, source: &Side) 
             None => {
                 let mut new = NewTopic::new(topic).partitions(total);
                 for options in own.admin.describe_configs(&[ConfigResource::topic(topic)]).await?.into_values() {
-                    let is_portable = |name: &str| !is_site_option(name) && name != MIN_INSYNC_REPLICAS.row.name;
+                    let is_portable = |name: &str| !Copier::WayBack.leaves_out(Platform::Kafka, name);
                     let set = options?.into_iter().filter(|it| it.source == ConfigSource::Topic && is_portable(&it.name));
                     new = set.fold(new, |new, option| new.config(option.name, option.value.unwrap_or_default()));
                 }

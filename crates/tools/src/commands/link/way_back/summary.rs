@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use milena_admin::partitions::Offsets;
+
 use super::pass::Pass;
-use super::tail::{Tail, Tallies, length};
+use super::tail::{Tail, Tallies, Tally, length};
 use crate::arguments::join;
 use crate::commands::link::report::count;
 use crate::context::Context;
-use crate::failure::Result;
+use crate::failure::{Result, rejected};
 use crate::table::Table;
 
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
@@ -17,7 +19,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs `pass` with a progress bar on a terminal, and otherwise with a line now and then.
 pub(super) async fn with_progress(context: &mut Context, pass: Pass<'_>, tails: Vec<&Tail>) -> Result<Tallies> {
-    let (done, total) = (AtomicU64::new(0), tails.iter().map(|tail| length(&tail.to_read().own)).sum());
+    let (done, total) = (AtomicU64::new(0), tails.iter().map(|tail| length(&tail.unrecorded().own)).sum());
     let (bar, mut printed_at) = (crate::progress::bar(context, total, "offsets"), Instant::now());
     let mut work = Box::pin(pass.run(&tails, &done));
     loop {
@@ -40,13 +42,28 @@ pub(super) fn table(context: &mut Context, tallies: &Tallies) {
     let mut table = Table::new(&[("TOPIC", 0), ("TO-APPEND", 0), ("ONLY-IN-SOURCE", 0)]);
     for rows in Vec::from_iter(tallies).chunk_by(|a, b| a.0.topic() == b.0.topic()) {
         let missing: u64 = rows.iter().map(|(_, tally)| tally.missing).sum();
-        table.row(&[&rows[0].0.topic(), &missing, &rows.iter().map(|(_, tally)| tally.foreign).sum::<usize>()]);
+        table.row(&[&rows[0].0.topic(), &missing, &rows.iter().map(|(_, tally)| tally.foreign.len()).sum::<usize>()]);
     }
     table.print(context);
 }
 
 pub(super) fn records(tallies: &Tallies) -> String {
     count(tallies.values().map(|tally| usize::try_from(tally.missing).unwrap_or(usize::MAX)).sum(), "record")
+}
+
+/// Fails unless the source has acknowledged every record that was read here, and still has their offsets.
+pub(super) fn balance(context: &mut Context, copied: &Tallies, source_ends: &Offsets) -> Result<()> {
+    for (partition, tally) in copied {
+        if let Some(shortfall) = tally.shortfall(source_ends.get(partition).copied().unwrap_or(0)) {
+            return rejected(format!("{partition} is incomplete in the source: {shortfall}; run the command again"));
+        }
+    }
+    let total = |of: fn(&Tally) -> u64| copied.values().map(of).sum::<u64>();
+    let read = total(|tally| tally.found + tally.missing);
+    let acknowledged = total(|tally| tally.acknowledged);
+    let found = total(|tally| tally.found);
+    outln!(context, "\nRecords read here: {read}. Acknowledged by the source: {acknowledged}. Found there from an earlier run: {found}.");
+    Ok(())
 }
 
 pub(super) fn omissions(context: &mut Context, trimmed: &BTreeSet<&str>, left_behind: &[String]) {

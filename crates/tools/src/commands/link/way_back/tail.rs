@@ -1,11 +1,15 @@
 //! Decides about a partition's *tail*: the records that follow the end at which its link stopped. It reads, writes and prints nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
 use milena_client::TopicPartition;
 
-use super::progress::Progress;
+use super::matching::{self, Appended, Entry};
+use super::progress::{Progress, Stage};
 
 /// The offsets of a partition's tail in both clusters. Both ranges begin at the link's end.
 #[derive(Debug)]
@@ -21,6 +25,18 @@ pub(super) struct Tail {
     /// The link has copied the topic.
     pub(super) is_copy: bool,
     pub(super) earlier: Progress,
+    pub(super) history: History,
+}
+
+/// What is known of the source's records beyond the stored progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum History {
+    /// No run has appended any.
+    Untouched,
+    /// A run has begun to append at this offset.
+    AppendedFrom(i64),
+    /// A run may have appended some without storing where it began.
+    Unknown,
 }
 
 /// Offsets of a tail in each cluster.
@@ -30,21 +46,38 @@ pub(super) struct Ranges {
     pub(super) theirs: Range<i64>,
 }
 
+/// The committed records that a pass reads before it appends.
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    /// The records of [`Tail::to_translate`].
+    pub(super) recorded_own: Vec<Entry>,
+    pub(super) recorded_theirs: Vec<Entry>,
+    /// The first [`Tail::copies_max`] unrecorded records of this cluster.
+    pub(super) own: Vec<Entry>,
+    /// All unrecorded records of the source.
+    pub(super) theirs: Vec<Entry>,
+    pub(super) source_start: i64,
+}
+
 /// What one pass over a tail has found.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// The source's end, with the records that this pass has appended.
     pub(super) source_end: i64,
+    /// The source has had all records below this offset of this cluster before this pass.
+    pub(super) first_missing: i64,
+    /// The records that an earlier run has appended beyond the stored progress.
+    pub(super) found: u64,
     /// The records that the source lacked, with the tombstones that compaction has removed here.
     pub(super) missing: u64,
-    /// The missing records that precede a record which the source has, so that appending them changes the order.
-    pub(super) overtaken: u64,
-    /// The source has had all records below this offset of this cluster.
-    pub(super) complete_below: i64,
+    /// The records that the source has acknowledged in this pass.
+    pub(super) acknowledged: u64,
     /// The records that only the source has, and that no earlier run has accounted for.
-    pub(super) foreign: usize,
-    /// From the first of them to the last.
-    pub(super) foreign_offsets: Option<Range<i64>>,
+    pub(super) foreign: Vec<Entry>,
+    /// The first of them that equals a record here, if the history does not show whether a run has appended it.
+    pub(super) doubtful_offset: Option<i64>,
+    /// As [`Progress::accepted`].
+    accepted: Vec<[i64; 2]>,
     /// A record has another offset in the source.
     has_moved: bool,
     /// For each position, the lowest offset in the source of a record that the group has yet to read.
@@ -52,6 +85,18 @@ pub(super) struct Tally {
 }
 
 pub(super) type Tallies = BTreeMap<TopicPartition, Tally>;
+
+impl History {
+    /// `given` is from `--resume-from`. `is_complete` says that every run has stored its progress.
+    pub(super) fn of(earlier: &Progress, given: Option<i64>, is_complete: bool) -> Self {
+        match (earlier.stage, given) {
+            (_, Some(start)) if start >= earlier.source_end => Self::AppendedFrom(start),
+            (Some(Stage::Appending), _) | (None, Some(_)) => Self::AppendedFrom(earlier.source_end),
+            _ if is_complete => Self::Untouched,
+            _ => Self::Unknown,
+        }
+    }
+}
 
 impl Tail {
     /// What the stored progress does not cover. The source has such records only after an interrupted run, or from another producer.
@@ -62,14 +107,17 @@ impl Tail {
         }
     }
 
+    /// Whether there is nothing to append and nothing to store.
+    pub(super) fn is_settled(&self) -> bool {
+        let Ranges { own, theirs } = self.unrecorded();
+        own.is_empty() && theirs.is_empty() && self.to_translate().is_none() && self.earlier.stage != Some(Stage::Appending)
+    }
+
     /// Copied records are read again only to translate a position that has moved among them since.
-    pub(super) fn to_read(&self) -> Ranges {
+    pub(super) fn to_translate(&self) -> Option<Ranges> {
         let is_untranslated = |&position: &i64| position < self.earlier.own_end && self.known_translation(position).is_none();
-        if self.positions.iter().any(is_untranslated) {
-            Ranges { own: self.own.clone(), theirs: self.theirs.clone() }
-        } else {
-            self.unrecorded()
-        }
+        let recorded = Ranges { own: self.own.start..self.earlier.own_end, theirs: self.theirs.start..self.earlier.source_end };
+        self.positions.iter().any(is_untranslated).then_some(recorded)
     }
 
     fn known_translation(&self, position: i64) -> Option<i64> {
@@ -80,107 +128,142 @@ impl Tail {
         }
     }
 
-    pub(super) fn begin(&self) -> Tally {
-        let unread_from = self.positions.iter().map(|&position| (position, self.known_translation(position).unwrap_or(i64::MAX))).collect();
-        let has_moved = self.earlier.own_end > self.own.start && !self.earlier.keeps_offsets;
-        Tally { source_end: self.theirs.end, unread_from, has_moved, ..Tally::default() }
+    /// The source's offsets that may hold unrecorded copies. An equal record below them is an application's own.
+    fn maybe_appended(&self) -> Range<i64> {
+        match self.history {
+            History::Untouched => self.theirs.end..self.theirs.end,
+            History::AppendedFrom(start) => start..self.theirs.end,
+            History::Unknown => self.unrecorded().theirs,
+        }
+    }
+
+    /// How many unrecorded records an earlier run can have appended.
+    pub(super) fn copies_max(&self) -> usize {
+        usize::try_from(length(&self.maybe_appended())).unwrap_or(usize::MAX)
+    }
+
+    /// Finds where the copy continues.
+    pub(super) fn begin(&self, seen: &Seen) -> Tally {
+        let mut tally = Tally {
+            source_end: self.theirs.end,
+            first_missing: self.unrecorded().own.start,
+            accepted: self.earlier.accepted.clone(),
+            has_moved: self.earlier.own_end > self.own.start && !self.earlier.keeps_offsets,
+            unread_from: self.positions.iter().map(|&position| (position, self.known_translation(position).unwrap_or(i64::MAX))).collect(),
+            ..Tally::default()
+        };
+        for (own_offset, their_offset) in matching::pair(&seen.recorded_own, &seen.recorded_theirs, |it| self.earlier.has_appended(it)) {
+            tally.on_copy(own_offset, their_offset);
+        }
+
+        let start = self.maybe_appended().start;
+        let records = &seen.theirs[seen.theirs.partition_point(|entry| entry.offset < start)..];
+        let mut copies = Appended { start, log_start: seen.source_start, records, is_compacted: self.is_compacted }.copies_of(&seen.own);
+        // If the source has nothing but the first records of this cluster, it does not matter who wrote them.
+        if self.history == History::Unknown && copies.iter().flatten().count() < records.len() {
+            let own_digests: HashSet<u64> = seen.own.iter().map(|entry| entry.digest).collect();
+            tally.doubtful_offset = records.iter().find(|entry| own_digests.contains(&entry.digest)).map(|entry| entry.offset);
+            copies.clear();
+        }
+        for (original, copy) in seen.own.iter().zip(&copies) {
+            copy.iter().for_each(|their_offset| tally.on_copy(original.offset, *their_offset));
+            tally.first_missing = original.offset + 1;
+            tally.found += 1;
+        }
+        tally.note_foreign(&seen.theirs, &copies);
+        tally
+    }
+
+    /// Whether compaction may have removed a tombstone here that the source has not got. An interrupted run may not have looked.
+    pub(super) fn may_lack_tombstones(&self, tally: &Tally) -> bool {
+        let has_gaps = tally.found + tally.missing < length(&self.unrecorded().own);
+        self.is_compacted && (has_gaps || self.earlier.stage == Some(Stage::Appending))
     }
 
     /// The progress once the source has every record below `own_end`.
-    pub(super) fn progress(&self, tally: &Tally, own_end: i64) -> Progress {
-        let accepted = tally.foreign_offsets.iter().map(|offsets| [offsets.start, offsets.end]);
+    pub(super) fn progress(&self, tally: &Tally, own_end: i64, stage: Stage) -> Progress {
         Progress {
             own_end,
             source_end: tally.source_end,
-            accepted: self.earlier.accepted.iter().copied().chain(accepted).collect(),
+            accepted: tally.accepted.clone(),
             keeps_offsets: !tally.has_moved && own_end == tally.source_end,
             translated: self.positions.range(..own_end).filter_map(|&position| Some((position, tally.translate(position)?))).collect(),
+            stage: Some(stage),
         }
+    }
+
+    /// The value of `--resume-from` for the next run, if this one stores no progress. `compared` is absent if the source had no tail.
+    pub(super) fn resume_offset(&self, compared: Option<&Tally>) -> i64 {
+        let has_copies = compared.is_some_and(|tally| tally.found > 0);
+        if has_copies { self.maybe_appended().start } else { self.theirs.end }
     }
 
     /// Whether an offset of this cluster names another record in the source, after a pass that has appended what was missing.
     pub(super) fn is_shifted(&self, tally: &Tally) -> bool {
-        !self.own.is_empty() && !self.progress(tally, self.own.end).keeps_offsets
+        !self.own.is_empty() && !self.progress(tally, self.own.end, Stage::Complete).keeps_offsets
     }
 
     /// Why appending needs `--accept-loss`.
     pub(super) fn obstacle(&self, tally: &Tally) -> Option<String> {
-        let (partition, topic) = (&self.partition, self.partition.topic());
-        match &tally.foreign_offsets {
-            Some(_) if !self.is_copy => Some(format!(
-                "nothing was changed, because topic {topic} is not the link's copy, and has records in the source that this cluster lacks. \
-                 Add --accept-loss to append after them, or delete the topic there if all its records are obsolete"
-            )),
-            Some(offsets) => Some(format!(
-                "nothing was changed, because the source has later records that this cluster lacks, as in {partition} at the offsets {} \
-                 to {}. They stay there, but the groups would skip them; save or process them, and add --accept-loss",
-                offsets.start,
-                offsets.end - 1
-            )),
-            None if tally.overtaken > 0 => Some(format!(
-                "nothing was changed, because the source lacks records of {partition} that precede others which it has. Add --accept-loss \
-                 to append them out of order; a group may then repeat records"
-            )),
-            None => None,
-        }
+        let first = tally.foreign.first()?.offset;
+        let last = tally.foreign.last()?.offset;
+        let partition = &self.partition;
+        Some(if self.is_copy {
+            format!(
+                "nothing was changed, because the source has later records that this cluster lacks, as in {partition} at the offsets \
+                 {first} to {last}. They stay there, but the groups would skip them; save or process them, and add --accept-loss"
+            )
+        } else {
+            format!(
+                "nothing was changed, because topic {} is not the link's copy, and has records in the source that this cluster lacks. \
+                 Add --accept-loss to append after them, or delete the topic there if all its records are obsolete",
+                partition.topic()
+            )
+        })
     }
 }
 
 impl Tally {
-    /// The source had the record at `own_offset` already.
-    pub(super) fn on_match(&mut self, own_offset: i64, their_offset: i64) {
-        self.overtaken = self.missing;
-        self.complete_below = own_offset + 1;
-        self.on_copy(own_offset, their_offset);
+    /// The source has acknowledged a record at `their_offset`. `own_offset` is `None` for a tombstone that this cluster no longer has.
+    pub(super) fn on_acknowledged(&mut self, own_offset: Option<i64>, their_offset: i64) {
+        if their_offset > self.source_end {
+            self.accepted.push([self.source_end, their_offset]);
+        }
+        own_offset.into_iter().for_each(|own_offset| self.on_copy(own_offset, their_offset));
+        self.source_end = their_offset + 1;
+        self.acknowledged += 1;
     }
 
     /// A group that has yet to read the record at `own_offset` must not start after its copy.
-    pub(super) fn on_copy(&mut self, own_offset: i64, their_offset: i64) {
+    fn on_copy(&mut self, own_offset: i64, their_offset: i64) {
         self.has_moved |= own_offset != their_offset;
         self.unread_from.range_mut(..=own_offset).for_each(|(_, unread_from)| *unread_from = their_offset.min(*unread_from));
+    }
+
+    /// Keeps those of `theirs` that are none of the ascending `copies`.
+    fn note_foreign(&mut self, theirs: &[Entry], copies: &[Option<i64>]) {
+        let copies: Vec<i64> = copies.iter().flatten().copied().collect();
+        for between in theirs.split(|entry| copies.binary_search(&entry.offset).is_ok()) {
+            self.accepted.extend(between.first().zip(between.last()).map(|(first, last)| [first.offset, last.offset + 1]));
+            self.foreign.extend_from_slice(between);
+        }
     }
 
     /// The source's offset for a group's position, after a pass that has appended what was missing.
     pub(super) fn translate(&self, position: i64) -> Option<i64> {
         Some(self.source_end.min(*self.unread_from.get(&position)?))
     }
+
+    /// How the records that a pass has read here differ from those that it has written. `source_end` was read after the pass.
+    pub(super) fn shortfall(&self, source_end: i64) -> Option<String> {
+        if self.acknowledged != self.missing {
+            return Some(format!("{} records were read here, but the source has acknowledged {}", self.missing, self.acknowledged));
+        }
+        let last = self.source_end - 1;
+        (source_end <= last).then(|| format!("the source has had a record at offset {last}, but now ends at {source_end}"))
+    }
 }
 
 pub(super) fn length(offsets: &Range<i64>) -> u64 {
     (offsets.end - offsets.start).max(0).unsigned_abs()
-}
-
-#[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        /// An offset without a record stands for a transaction marker.
-        #[test]
-        fn every_run_translates_each_position_to_the_next_unread_record(
-            runs in prop::collection::vec((prop::collection::vec(prop::bool::weighted(0.9), 0..8), prop::collection::btree_set(0..30_i64, 0..4)), 1..5),
-        ) {
-            let (mut earlier, mut own_end, mut copied) = (Progress::default(), 3, vec![0, 1, 2]);
-            for (has_record, mut positions) in runs {
-                let theirs = 3..copied.len() as i64;
-                copied.extend((own_end..).zip(&has_record).filter(|(_, has_record)| **has_record).map(|(offset, _)| offset));
-                own_end += has_record.len() as i64;
-                positions.retain(|position| *position <= own_end);
-                let (partition, key) = (TopicPartition::new("a", 0), String::new());
-                let mut tail = Tail { partition, key, own: 3..own_end, theirs, positions, is_compacted: false, is_copy: true, earlier };
-                let mut tally = tail.begin();
-                (0..).zip(&copied).filter(|(_, own)| tail.to_read().own.contains(own)).for_each(|(theirs, own)| tally.on_copy(*own, theirs));
-                tally.source_end = copied.len() as i64;
-                for &position in &tail.positions {
-                    prop_assert_eq!(tally.translate(position), Some(copied.partition_point(|own| *own < position) as i64));
-                }
-                prop_assert_eq!(tail.is_shifted(&tally), tally.source_end != own_end);
-                (tail.earlier, tail.theirs.end) = (tail.progress(&tally, own_end), tally.source_end);
-                prop_assert!(tail.to_read().own.is_empty() && tail.to_read().theirs.is_empty(), "a repeated run reads nothing");
-                earlier = tail.earlier;
-            }
-        }
-    }
 }

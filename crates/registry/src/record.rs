@@ -4,7 +4,7 @@
 //! | --- | --- | --- |
 //! | `SCHEMA` | subject, version | [`SchemaValue`]; null erases the version |
 //! | `CONFIG`, `MODE` | subject, absent for the default context | The settings; null removes them |
-//! | `DELETE_SUBJECT` | subject | Soft-deletes the versions up to `version`. Only read. |
+//! | `DELETE_SUBJECT` | subject | Soft-deletes the versions up to `version`, or all without it. Only read. |
 //! | `CLEAR_SUBJECT` | subject | Erases the soft-deleted versions. Only read. |
 //! | `CONTEXT` | tenant, context | The same two |
 //! | `NOOP` | subject `__milena.erased:CONTEXT:ID` | [`ErasedValue`]. Other registries ignore a `NOOP`. |

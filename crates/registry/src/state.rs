@@ -233,7 +233,11 @@ impl State {
                 }
             }
             ("DELETE_SUBJECT", Some(value)) => {
-                let last = serde_json::from_slice::<Value>(value)?["version"].as_i64().ok_or(ReplayError::Incomplete)?;
+                let last = match &serde_json::from_slice::<Value>(value)?["version"] {
+                    // Redpanda names no version.
+                    Value::Null => i64::MAX,
+                    version => version.as_i64().ok_or(ReplayError::Incomplete)?,
+                };
                 for version in self.clone().live_versions(scope).filter(|version| i64::from(version.number) <= last) {
                     self.insert(Version { is_deleted: true, ..Version::clone(version) });
                 }

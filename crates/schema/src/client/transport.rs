@@ -18,6 +18,8 @@ use crate::{Error, ErrorKind, Result};
 const URL: &str = "schema.registry.url";
 /// The total exceeds the time for which Milena's registry retries a write.
 const LIMITS: Limits = Limits { connect_timeout: Duration::from_secs(5), total_timeout: Duration::from_secs(45), max_body_bytes: 64 << 20 };
+/// The routes that some registries lack. Their response then need not have the form of an error of a registry.
+const OPTIONAL_ROUTES: [&str; 2] = ["contexts", "reserved-ids"];
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 pub(super) struct Transport {
@@ -85,8 +87,9 @@ impl Transport {
             target += &format!("{}{name}={}", if index == 0 { '?' } else { '&' }, utf8_percent_encode(value, RESERVED));
         }
         let (body, first, mut problems) = (body.map(Value::to_string), self.preferred.load(Ordering::Relaxed), Vec::new());
+        let is_optional = path.first().is_some_and(|route| OPTIONAL_ROUTES.contains(route));
         for index in (first..self.urls.len()).chain(0..first) {
-            match self.exchange(method, &format!("{}{target}", self.urls[index]), body.as_deref()) {
+            match self.exchange(method, &format!("{}{target}", self.urls[index]), body.as_deref(), is_optional) {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {
                     problems.push(format!("schema registry at {}: {error}", self.urls[index]))
                 }
@@ -135,7 +138,7 @@ impl Transport {
         }
     }
 
-    fn exchange(&self, method: &Method, url: &str, body: Option<&str>) -> Result<Value> {
+    fn exchange(&self, method: &Method, url: &str, body: Option<&str>, is_optional: bool) -> Result<Value> {
         let sent =
             self.http.send(method.clone(), url, self.authorization.as_ref().map(Secret::expose), body.map_or(Body::Empty, Body::Json));
         let (status, bytes) = sent.and_then(|response| Ok((response.status(), response.read_body()?))).map_err(|error| {
@@ -147,6 +150,7 @@ impl Transport {
             (200..300, Some(body), _) => Ok(body),
             (408 | 429 | 500.., _, Some((_, message))) => Err(Error::new(ErrorKind::Unavailable, message)),
             (400.., _, Some((code, message))) => Err(Error::new(ErrorKind::Registry(code), format_args!("{message} (error code {code})"))),
+            (404, ..) if is_optional => Err(Error::new(ErrorKind::Registry(404), "the schema registry does not have this route")),
             (code @ (401 | 403), ..) => {
                 Err(Error::new(ErrorKind::Registry(code.into()), format_args!("the schema registry responded with {status}")))
             }

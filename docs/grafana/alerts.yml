@@ -136,9 +136,9 @@ groups:
         annotations: {summary: "{{ $labels.instance }}: replicas gave up committed records"}
       - alert: MilenaLinkBehind
         # An unknown lag is NaN, for which every comparison is false. The lag leaves out the topics that the source no longer lists.
-        expr: (milena_link_lag_seconds unless milena_link_lag_seconds <= 60) or min_over_time(milena_link_partitions_failing[10m]) > 0
+        expr: (milena_link_lag_seconds unless milena_link_lag_seconds <= 60) or min_over_time(milena_link_findings[10m]) > 0
         for: 30s
-        annotations: {summary: "{{ $labels.job }}: link {{ $labels.link }} is over a minute behind, cannot tell, or has a stopped copy"}
+        annotations: {summary: "{{ $labels.job }}: link {{ $labels.link }} is over a minute behind, cannot tell, or has had findings for ten minutes"}
       - alert: MilenaTierFailing
         expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900
         for: 10m

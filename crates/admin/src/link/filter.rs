@@ -4,7 +4,7 @@ use regex::{Regex, RegexBuilder};
 
 const REGEX_BYTES_MAX: usize = 1 << 20;
 /// The starts of the names of topics that a provider's own services write, and that mean nothing in another cluster.
-const PROVIDER_TOPICS: [&str; 15] = [
+const PROVIDER_TOPICS: [&str; 16] = [
     "__amazon_msk_canary",
     "__remote_log_metadata",
     "__strimzi_canary",
@@ -19,6 +19,7 @@ const PROVIDER_TOPICS: [&str; 15] = [
     "_confluent-tier-state",
     "_confluent_balancer_",
     "_redpanda.audit_log",
+    "_redpanda.transform_logs",
     "_redpanda_e2e_probe",
 ];
 

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::PartitionStatus;
+use crate::health::SCHEMAS_TOPIC;
 
 /// How many entries of each list a stored report keeps, and how many bytes of each message.
 const STORED_ENTRIES_MAX: usize = 500;
@@ -190,11 +191,15 @@ impl Losses {
             )),
         };
         let passwords = if matches!(self.users, Currency::Current { .. }) { "; their passwords cannot be compared" } else { "" };
+        let schemas = match self.schemas {
+            Currency::NotCopied => format!("the link has no topic `{SCHEMAS_TOPIC}`"),
+            other => other.to_string(),
+        };
         let settings = [
             format!("group offsets: {}", self.groups),
             format!("ACLs: {}", self.acls),
             format!("SCRAM users: {}{passwords}", self.users),
-            format!("schemas: {}", self.schemas),
+            format!("schemas: {schemas}"),
         ];
         [offsets].into_iter().chain(time).chain(stopped).chain(settings).collect()
     }
@@ -285,6 +290,12 @@ mod tests {
         assert!(losses.summary().iter().any(|line| line.contains("leave out the 1")));
         let losses = Losses::of(&[deleted]);
         assert_eq!((losses.offsets, losses.behind_ms, losses.unlisted), (Missing::Unknown, None, 0));
+    }
+
+    #[test]
+    fn the_line_of_schemas_names_the_only_topic_that_it_knows() {
+        let losses = Losses { schemas: Currency::NotCopied, ..Losses::default() };
+        assert_eq!(losses.summary().last().unwrap(), "schemas: the link has no topic `_schemas`");
     }
 
     #[test]

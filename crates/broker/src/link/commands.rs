@@ -9,6 +9,7 @@ use milena_admin::health::SCHEMAS_TOPIC;
 use milena_admin::link::losses::Losses;
 use milena_admin::link::{Finding, FindingKind, LinkRequest, LinkResponse, LinkStatus, Selection, SourceSettings, TopicFilter};
 use milena_engine::metadata::links::{LINK_FEATURE, Link, LinkConnection, LinkError, LinkSpec, LinkStep, Wave};
+use milena_security::tls::Expiry;
 use milena_support::CollectByInsert;
 use tokio::sync::oneshot;
 
@@ -46,6 +47,16 @@ impl Links {
             Some(status(node, link, &overview.unwrap_or_default()))
         };
         node.image().links().iter().filter_map(latest).collect()
+    }
+
+    /// The first expiry in each store of the links that this broker drives, with the label that stands for the listener.
+    pub(crate) fn expiries(&self) -> Vec<(String, Expiry)> {
+        let mut all = Vec::new();
+        for (name, handle) in self.drivers().iter() {
+            let overview = handle.overview.borrow().clone();
+            all.extend(overview.iter().flat_map(|overview| &overview.expiries).map(|expiry| (format!("link:{name}"), expiry.clone())));
+        }
+        all
     }
 
     /// The first finding of each link that this broker drives and that needs attention.

@@ -51,6 +51,7 @@ struct Copier {
 /// Runs until it is dropped, which stops the fetchers too.
 pub(super) async fn run(environment: Environment, link: Link) {
     let node = Arc::clone(&environment.replicas.node);
+    environment.links.observations.forget_problems(&node.image().linked_topics(&link.name));
     let shared =
         Shared { environment, link, routes: ArcSwap::default(), wants_routes: AtomicBool::new(true), allowed_at: Mutex::default() };
     let mut copier = Copier { shared: Arc::new(shared), source: None, fetchers: BTreeMap::new(), tasks: JoinSet::new() };

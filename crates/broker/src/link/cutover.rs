@@ -18,6 +18,7 @@ use milena_protocol::ErrorCode;
 use super::driver::{Depth, Driver, Overview};
 use super::nodes::Action;
 use super::observations::{CopyReport, Problem};
+use super::overdue::Overdue;
 use super::source::{SourceError, View};
 use super::survey::Survey;
 use crate::cluster::NodeContext;
@@ -118,10 +119,13 @@ impl Driver {
         if is_fenced || link.is_source_fenced {
             findings.push(self.check_fence(&link, is_fenced).await);
         }
+        if fence_source || link.is_source_fenced {
+            findings.extend(self.doubt_fence(&link).await);
+        }
         findings.extend(self.notes(&link, &view).await);
         self.node.os.clock.sleep_until(quiet_at.0).await;
         let (survey, obstacles) = self.compare(&link, &earlier).await?;
-        trial.extend(findings.iter().cloned().chain(obstacles));
+        trial.extend(findings.iter().cloned().chain(obstacles).chain(Overdue::of(&survey).preview(&link)));
         let overview = self.overview(&link, &survey, trial);
         if dry_run || !is_clear(&overview) {
             return Ok(Checked { overview, ready: None });
@@ -141,7 +145,9 @@ impl Driver {
             return self.step(&link, LinkStep::Resume).await.map(|_| Checked { overview, ready: None });
         };
         self.ensure_transactions_topic(&link, &survey).await?;
-        Ok(Checked { overview, ready: Some((link, copied)) })
+        self.memory.overdue = Overdue::of(&survey);
+        let retention_pauses = self.memory.overdue.pauses(&link);
+        Ok(Checked { overview, ready: Some((link, CopiedState { retention_pauses, ..copied })) })
     }
 
     /// The link after this driver's own freeze of `before`.
@@ -197,6 +203,7 @@ impl Driver {
     /// Waits until every broker accepts writes, and checks that the source has received nothing meanwhile.
     async fn confirm_promotion(&mut self, mut findings: Vec<Finding>) -> Result<Overview, Problem> {
         let link = self.link()?;
+        findings.extend(self.overdue_notes());
         findings.extend(self.await_brokers(&link).await);
         let view = self.view(&link).await;
         let survey = self.survey(&link, view.as_ref(), Depth::Usual).await;
@@ -231,6 +238,7 @@ impl Driver {
         if dry_run {
             losses = self.last_losses(losses);
         }
+        let overdue = Overdue::of(&survey);
         let mut obstacles = unready_copies(&survey, &link);
         if !dry_run && obstacles.is_empty() {
             self.ensure_transactions_topic(&link, &survey).await?;
@@ -242,13 +250,15 @@ impl Driver {
             if !dry_run {
                 self.step(&link, if was_paused { LinkStep::Pause } else { LinkStep::Resume }).await?;
             }
-            let findings = notes_of(&losses).chain(restart_note(&link)).chain(obstacles).collect();
+            let findings = notes_of(&losses).chain(restart_note(&link)).chain(overdue.preview(&link)).chain(obstacles).collect();
             return Ok(Overview { ended_at: self.node.monotonic(), partitions, findings, losses: Some(losses), ..Overview::default() });
         };
         losses.failed_over_at_ms = Some(began_at.get());
         // Before the step, whose response may be lost although it takes effect.
         self.memory.failover = Some(losses.clone());
-        self.step(&link, LinkStep::BeginFailover(CopiedState { report: losses.encode(), ..copied })).await?;
+        let retention_pauses = overdue.pauses(&link);
+        self.memory.overdue = overdue;
+        self.step(&link, LinkStep::BeginFailover(CopiedState { report: losses.encode(), retention_pauses, ..copied })).await?;
         notes_of(&losses).for_each(|note| tracing::warn!(link = link.name, finding = ?note.message, "link_failover_loss"));
         self.complete_failover(&self.link()?).await?;
         let findings = self.failover_notes(&self.link()?, Some(&losses)).await;
@@ -263,6 +273,7 @@ impl Driver {
             let cause = "a node ran a release before 0.10.0 or a controller did not respond";
             notes.push(Finding::new(FindingKind::Note, format!("the report of losses was not stored, because {cause}, {consequence}")));
         }
+        notes.extend(self.overdue_notes());
         notes.extend(self.await_brokers(link).await);
         notes
     }
@@ -307,7 +318,7 @@ async fn before(
 }
 
 /// The first names, and the number of the others.
-fn some_of(names: &[impl AsRef<str>]) -> String {
+pub(super) fn some_of(names: &[impl AsRef<str>]) -> String {
     let listed = names.iter().take(NAMES_LISTED_MAX).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMES_LISTED_MAX) {
         0 => listed,

@@ -10,6 +10,7 @@ use milena_engine::journal::Key;
 use milena_engine::link::checkpoint::Progress;
 use milena_engine::metadata::links::{Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkState, LinkStep};
 use milena_engine::types::{Monotonic, TopicId};
+use milena_security::tls::Expiry;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::Environment;
@@ -56,6 +57,8 @@ pub(super) struct Overview {
     pub(super) losses: Option<Losses>,
     /// The first finding that needs an operator, or that has been pending for long.
     pub(super) trouble: Option<String>,
+    /// Of the link's certificates, until it has ended.
+    pub(super) expiries: Vec<Expiry>,
 }
 
 /// How much a round reads from the source.
@@ -179,10 +182,15 @@ impl Driver {
         let asked_at = self.node.monotonic();
         let view = self.view(link).await;
         let mut findings = Vec::new();
+        let mut reads_access = depth == Depth::Full;
         let copied = view.as_ref().ok().filter(|_| link.state == LinkState::Active);
         if let Some(view) = copied {
             let began_at = self.node.monotonic();
+            let copies = self.node.image().linked_topics(&link.name).len();
             findings.extend(self.copy_topics(link, view, depth).await);
+            // An ACL is left out while it covers a topic of this cluster, such as the `_schemas` that a copy has just replaced.
+            let has_acl_findings = self.access_findings.iter().any(|finding| finding.kind == FindingKind::Acls);
+            reads_access |= has_acl_findings && self.node.image().linked_topics(&link.name).len() > copies;
             self.options_read_at = Some(began_at).filter(|_| depth == Depth::Full && findings.is_empty() && self.has_all_options(link));
         } else if let Ok(view) = &view {
             findings.extend(self.uncopied(link, view));
@@ -191,8 +199,10 @@ impl Driver {
         let survey = self.survey(link, view.as_ref(), depth).await;
         if let Some(view) = copied {
             findings.extend(self.copy_groups(link, (view, &survey), depth).await);
-            if depth == Depth::Full {
+            if reads_access {
                 self.access_findings = self.copy_access(link, &survey).await;
+            }
+            if depth == Depth::Full {
                 let is_complete = findings.iter().chain(&self.access_findings).all(|finding| !finding.kind.is_temporary());
                 self.full_at = self.node.monotonic() + if is_complete { FULL_ROUND_INTERVAL } else { ROUND_INTERVAL * 2 };
             }
@@ -203,6 +213,7 @@ impl Driver {
         if !link.state.is_finished() {
             findings.extend(self.check_integrity(link, &survey, has_current_options).await);
             findings.extend(self.unselected_copies(link));
+            findings.extend(self.surplus_users());
             findings.extend(self.topic_findings.values().flatten().chain(&self.access_findings).cloned());
             self.memory.exchange_findings(&mut findings, view.is_ok());
             if let Ok(view) = &view {
@@ -227,7 +238,8 @@ impl Driver {
         let partitions = survey.statuses(link);
         let losses = self.losses(link, survey, &partitions, &findings);
         let now = self.node.monotonic();
-        Overview { began_at: now, ended_at: now, partitions, groups: self.groups.count(), findings, losses, trouble: None }
+        let expiries = self.source.iter().filter(|_| !link.state.is_finished()).flat_map(Source::expiries).collect();
+        Overview { began_at: now, ended_at: now, partitions, groups: self.groups.count(), findings, losses, trouble: None, expiries }
     }
 
     fn trouble(&mut self, now: Monotonic, findings: &[Finding]) -> Option<String> {

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use milena_admin::link::{Finding, FindingKind};
+use milena_config::transfer::Platform;
 use milena_engine::metadata::links::{Link, LinkStep, SourceAcl};
 use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use milena_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
+use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;
 use super::observations::Problem;
-use super::source::{SourceError, check};
+use super::source::{SourceError, check, platform_of};
 
 const ACLS_PER_REQUEST: usize = 1000;
 /// No topic has spaces in its name, so no ACL that means anything matches it.
@@ -37,6 +39,37 @@ impl Driver {
         };
         let subject = "cannot fence the source, which needs an authorizer there and Alter on its cluster";
         probed.await.err().map(|error: SourceError| Problem::from(error).finding(FindingKind::Stopped, subject))
+    }
+
+    /// Kafka refuses ACLs without an authorizer, but Redpanda stores them and ignores them. Only a denial proves that it authorizes.
+    pub(super) async fn doubt_fence(&mut self, link: &Link) -> Option<Finding> {
+        if platform_of(link) != Platform::Redpanda {
+            return None;
+        }
+        let topic = self.node.image().linked_topics(&link.name).first()?.topic.name.to_string();
+        let reason = match self.may_write(&topic).await {
+            Ok(Some(false)) => return None,
+            Ok(Some(true)) => format!("it lets the link's own user write to {topic}"),
+            Ok(None) => "it does not report permissions".to_owned(),
+            Err(error) => format!("its permissions cannot be read: {error}"),
+        };
+        let message = format!(
+            "it is unknown whether the source enforces the fence, because {reason}. Without authorization, which is its default, Redpanda \
+             stores ACLs and stops nobody; stop its producers yourself"
+        );
+        Some(Finding::new(FindingKind::Note, message))
+    }
+
+    /// `None` if the source does not say.
+    async fn may_write(&mut self, topic: &str) -> Result<Option<bool>, SourceError> {
+        let topics = Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]);
+        let request =
+            MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations: true, ..Default::default() };
+        let response = self.source().any().await?.call(&request, 8..=12).await?;
+        let described = response.topics.first().filter(|described| described.error_code == 0);
+        // The link reads the topic, so an empty set is no answer either.
+        let operations = described.map(|described| described.topic_authorized_operations).filter(|operations| *operations > 0);
+        Ok(operations.map(|operations| operations & (1 << SourceAcl::fence(topic).operation) != 0))
     }
 
     /// Denies everyone Write on the linked topics of the source.

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use milena_config::transfer::Platform;
 use milena_engine::journal::Key;
+use milena_engine::link::stall::Stall;
 use milena_engine::replica::follower::Fetched;
 use milena_engine::replica::link::{CopyError, CopyPosition};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
@@ -25,7 +27,7 @@ use milena_protocol::{ApiKey, ErrorCode, Records, Uuid};
 use super::copier::Shared;
 use super::lookup::{EARLIEST, Probe, find_replaced, list_offsets};
 use super::observations::Problem;
-use super::source::{Connection, Route, SourceError, check};
+use super::source::{Connection, Route, SourceError, check, platform_of};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::following::Response;
@@ -71,6 +73,7 @@ struct Slot {
     /// Its position, if it takes part in this round.
     sent: Option<CopyPosition>,
     retry_at: Monotonic,
+    stall: Stall,
 }
 
 impl Fetcher {
@@ -152,7 +155,8 @@ impl Fetcher {
         check(response.error_code)?;
         self.session.on_response(response.session_id);
         let out_of_range = self.apply(&response, &frame, &topics);
-        self.note_progress(response.throttle_time_ms > 0);
+        let is_half_empty = i32::try_from(frame.len()).is_ok_and(|bytes| bytes < request.max_bytes / 2);
+        self.note_progress(response.throttle_time_ms > 0, is_half_empty);
         self.check_ranges(out_of_range).await?;
         let node = &self.replicas.node;
         let throttled = node.monotonic() + Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
@@ -285,13 +289,18 @@ impl Fetcher {
     }
 
     /// A throttled response may be empty although the source has more records.
-    fn note_progress(&self, is_throttled: bool) {
+    fn note_progress(&mut self, is_throttled: bool, is_half_empty: bool) {
         let (now, mut observations) = (self.replicas.node.now().wall, self.shared.environment.links.observations.lock());
-        for (key, slot) in &self.slots {
+        // Kafka keeps an empty batch where compaction has removed a partition's last record. Redpanda keeps only the end offset.
+        let may_stall = platform_of(&self.shared.link) == Platform::Redpanda && is_half_empty && !is_throttled;
+        let monotonic = self.replicas.node.monotonic();
+        for (key, slot) in &mut self.slots {
             let (Some(sent), Some(source_end)) = (slot.sent, slot.source_end) else { continue };
             let seen = observations.entry(*key).or_default();
-            (seen.verified, seen.problem) = (Some((sent.leader_epoch, slot.route.epoch)), None);
-            if !is_throttled && (Offset::ZERO..=slot.partition.log_end()).contains(&source_end) {
+            seen.verified = Some((sent.leader_epoch, slot.route.epoch));
+            let copy_end = slot.partition.log_end();
+            seen.problem = slot.stall.on_response(monotonic, copy_end, source_end, may_stall).then(|| stalled(copy_end, source_end));
+            if !is_throttled && (Offset::ZERO..=copy_end).contains(&source_end) {
                 seen.caught_up_at = Some(now);
             }
         }
@@ -323,7 +332,17 @@ impl Fetcher {
 impl Slot {
     fn new(partition: Arc<Partition>, route: Route) -> Self {
         let (source_start, previous_end, retry_at) = (Offset::ZERO, Offset::ZERO, Monotonic::default());
-        Self { partition, route, checked: None, source_start, source_end: None, previous_end, sent: None, retry_at }
+        Self {
+            partition,
+            route,
+            checked: None,
+            source_start,
+            source_end: None,
+            previous_end,
+            sent: None,
+            retry_at,
+            stall: Stall::default(),
+        }
     }
 
     /// Decides whether the partition takes part in the next round. If not, returns when to ask again.
@@ -406,4 +425,11 @@ impl Slot {
 
 fn stopped(error: CopyError) -> Problem {
     Problem::lasting(format!("{error}; delete the topic here to copy it again"))
+}
+
+fn stalled(copy_end: Offset, source_end: Offset) -> Problem {
+    Problem::lasting(format!(
+        "the source ends at offset {source_end}, but sends no record from offset {copy_end} on, as after the compaction of its last \
+         record; write one more record to this partition in the source, such as a tombstone for an unused key"
+    ))
 }

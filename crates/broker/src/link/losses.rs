@@ -11,6 +11,7 @@ use milena_engine::types::Monotonic;
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;
+use super::overdue::Overdue;
 use super::survey::Survey;
 
 /// The report of a round that ended longer ago than this is no longer exact.
@@ -24,10 +25,14 @@ pub(super) struct Memory {
     pub(super) groups: Option<Check>,
     pub(super) acls: Option<Check>,
     pub(super) users: Option<Check>,
+    /// The users that the source's ACLs name, and that have no SCRAM password there.
+    pub(super) users_without_password: BTreeSet<String>,
     /// The findings that need an operator, without the stops, which each partition's history has.
     findings: BTreeSet<(FindingKind, String)>,
     /// The report of this driver's failover, in case the controller could not store it.
     pub(super) failover: Option<Losses>,
+    /// The expired records when this driver ended the link. The command may need several attempts to learn of that end.
+    pub(super) overdue: Overdue,
 }
 
 /// The last comparison of one subject that has come to an end.
@@ -99,6 +104,7 @@ impl Driver {
         }
         losses.open_transactions = open_transactions(survey);
         losses.problems = findings.iter().filter(|finding| is_problem(finding)).map(|finding| finding.message.clone()).collect();
+        losses.problems.extend(self.surplus_users().map(|note| note.message));
         losses.groups = currency(self.memory.groups, now);
         losses.acls = if link.spec.copies_acls { currency(self.memory.acls, now) } else { Currency::NotCopied };
         losses.users = currency(self.memory.users, now);

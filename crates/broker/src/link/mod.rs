@@ -6,7 +6,7 @@
 //! Not here: the decisions of the controller (`engine/metadata/links`), of the driver (`engine/link`) and of a copy (`engine/replica/link`).
 //!
 //! Reading order: this file, `source`, `lookup`, `copier`, `fetcher`, `observations`; then `nodes`, `driver`, `survey`, `integrity`,
-//! `settings`, `source_groups`, `groups`, `transactions`, `losses`, `fence`, `cutover`, `commands`.
+//! `settings`, `users`, `source_groups`, `groups`, `transactions`, `losses`, `overdue`, `fence`, `cutover`, `commands`.
 
 pub(crate) mod commands;
 mod copier;
@@ -21,11 +21,13 @@ mod lookup;
 mod losses;
 pub(crate) mod nodes;
 pub(crate) mod observations;
+mod overdue;
 mod settings;
 mod source;
 mod source_groups;
 mod survey;
 mod transactions;
+mod users;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,12 +1,14 @@
 //! What this broker's copiers have seen of the source, and the reports that a link's driver makes of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use milena_engine::journal::Key;
 use milena_engine::metadata::Image;
+use milena_engine::metadata::links::LinkedTopic;
 use milena_engine::replica::link::LinkMode;
-use milena_engine::types::{LeaderEpoch, Timestamp};
+use milena_engine::types::{LeaderEpoch, Timestamp, TopicId};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use super::source::SourceError;
@@ -78,6 +80,8 @@ pub(crate) struct CopyReport {
     pub(super) max_coordinator_epoch: Option<i32>,
     /// The producers that have ended a transaction in the partition, or have one open. `None` from release 0.4.0.
     pub(super) transactional_producers: Option<Vec<i64>>,
+    /// `retention.ms`, if the oldest records are older. `None` from release 0.10.0.
+    pub(super) exceeded_retention_ms: Option<i64>,
 }
 
 impl Observations {
@@ -95,6 +99,12 @@ impl Observations {
         }
     }
 
+    /// For a new copier, whose credentials may have solved them.
+    pub(super) fn forget_problems(&self, topics: &[LinkedTopic]) {
+        let ids: BTreeSet<TopicId> = topics.iter().map(|linked| linked.topic.id).collect_by_insert();
+        self.lock().iter_mut().filter(|(key, _)| ids.contains(&key.topic)).for_each(|(_, seen)| seen.problem = None);
+    }
+
     pub(super) fn forget_unlinked(&self, image: &Image) {
         let mut last = None;
         self.lock().retain(|key, _| {
@@ -108,10 +118,12 @@ impl Observations {
         let (hosted, now) = (replicas.partitions.hosted(), replicas.node.now().wall);
         let topics = replicas.node.image().linked_topics(link);
         let led = topics.iter().filter_map(|linked| hosted.by_id(linked.topic.id)).flat_map(|topic| topic.partitions());
-        led.filter(|partition| partition.is_leader()).filter_map(|partition| self.report_on(now, partition, with_producers)).collect()
+        led.filter(|partition| partition.is_leader())
+            .filter_map(|partition| self.report_on(replicas, now, partition, with_producers))
+            .collect()
     }
 
-    fn report_on(&self, now: Timestamp, partition: &Partition, with_producers: bool) -> Option<CopyReport> {
+    fn report_on(&self, replicas: &Replicas, now: Timestamp, partition: &Partition, with_producers: bool) -> Option<CopyReport> {
         let seen = self.lock().get(&Key { topic: partition.topic_id, partition: partition.index }).cloned().unwrap_or_default();
         let looked = partition.look(|log, view| {
             let since = seen.caught_up_at.or_else(|| log.largest_timestamp().map(|newest| newest.timestamp));
@@ -136,9 +148,11 @@ impl Observations {
                     let transactional = producers().filter(|(_, it)| it.coordinator_epoch >= 0 || it.transaction.is_some());
                     transactional.map(|(id, _)| id.get()).collect()
                 }),
+                exceeded_retention_ms: None,
             }
         });
         let mut report = looked.ok().filter(|_| !partition.is_being_rewritten())?;
+        report.exceeded_retention_ms = with_producers.then(|| partition.exceeded_retention_ms(replicas, now)).flatten();
         // The high watermark of an empty log is its start, which the followers may not have adopted yet.
         report.is_replicated &= partition.followers().iter().all(|follower| !follower.in_sync || follower.end.get() >= report.end);
         Some(report)

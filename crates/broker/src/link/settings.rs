@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::link::{Finding, FindingKind, TopicFilter, whole_names};
 use milena_config::acl::NoEffect;
+use milena_config::transfer::{Copier, Platform};
 use milena_engine::metadata::Acl;
 use milena_engine::metadata::links::{
     Link, LinkNotice, LinkNoticeKind, LinkSpec, LinkState, LinkStep, LinkedTopic, SourceAccess, SourceAcl, SourceOption, SourceQuota,
@@ -14,7 +15,6 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use milena_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
-use milena_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_support::CollectByInsert;
@@ -23,7 +23,7 @@ use regex::Regex;
 use super::driver::{Depth, Driver};
 use super::losses::Check;
 use super::observations::Problem;
-use super::source::{SourceError, View, check};
+use super::source::{SourceError, View, check, platform_of};
 use super::survey::Survey;
 use crate::coordinator::TRANSACTIONS_TOPIC;
 
@@ -168,7 +168,8 @@ impl Driver {
 
     async fn send_topics(&mut self, link: &Link, due: Vec<(&String, &MetadataResponseTopic)>) -> Result<(), Problem> {
         for chunk in due.chunks(RESOURCES_PER_REQUEST) {
-            let mut options = self.read_options(ConfigKind::Topic, chunk.iter().map(|(name, _)| (*name).clone()).collect()).await?;
+            let mut options =
+                self.read_options(platform_of(link), ConfigKind::Topic, chunk.iter().map(|(name, _)| (*name).clone()).collect()).await?;
             let (mut topics, mut findings) = (Vec::new(), BTreeMap::<String, Vec<Finding>>::new());
             for &(name, source) in chunk {
                 let options = options.remove(name).unwrap_or(Err(SourceError::Deleted));
@@ -197,6 +198,7 @@ impl Driver {
 
     async fn read_options(
         &mut self,
+        platform: Platform,
         kind: ConfigKind,
         names: Vec<String>,
     ) -> Result<BTreeMap<String, Result<Vec<SourceOption>, SourceError>>, SourceError> {
@@ -209,7 +211,12 @@ impl Driver {
         let request = DescribeConfigsRequest { resources: names.into_iter().map(resource).collect(), ..Default::default() };
         let results = self.source().any().await?.call(&request, 1..=4).await?.results.into_iter().map(|result| {
             let options = result.configs.into_iter().filter_map(|option| {
-                Some(SourceOption { name: option.name, value: option.value?, is_override: OVERRIDES.contains(&option.config_source) })
+                let mut value = option.value?;
+                // The controller does not know the source's platform, and this driver needs the minimum ISR itself.
+                if kind == ConfigKind::Topic && option.name != MIN_INSYNC_REPLICAS {
+                    value = Copier::Link.value(platform, &option.name, &value)?.to_owned();
+                }
+                Some(SourceOption { name: option.name, value, is_override: OVERRIDES.contains(&option.config_source) })
             });
             let needed = options.filter(|option| option.is_relevant() || option.name == MIN_INSYNC_REPLICAS);
             (result.resource_name, check(result.error_code).map(|()| needed.collect()))
@@ -231,7 +238,8 @@ impl Driver {
         }
         let options = self.read_group_options(link).await;
         access.group_options = options.map_err(|error| note(FindingKind::Options, "the options of groups", error)).unwrap_or_default();
-        let users = self.missing_users().await.map_err(|error| note(FindingKind::Users, "the SCRAM users", error)).unwrap_or_default();
+        let users = self.compare_users(access.acls.as_deref()).await;
+        let users = users.map_err(|error| note(FindingKind::Users, "the SCRAM users", error)).unwrap_or_default();
         findings.extend(users);
         if !self.has_authorizer && access.acls.iter().flatten().any(|acl| !self.node.image().is_link_fence(acl)) {
             let message = "the source has ACLs, but this cluster enforces none; set authorizer.class.name";
@@ -257,7 +265,7 @@ impl Driver {
         findings
     }
 
-    /// The source may enforce what this cluster ignores, so each such copy is an obstacle.
+    /// The copies that this cluster ignores and the source may enforce. `cluster status` warns of those that work in neither.
     fn acls_without_effect(&self, source: &[SourceAcl]) -> Vec<Finding> {
         let image = self.node.image();
         let theirs: BTreeSet<(&str, &str, &str)> =
@@ -267,11 +275,15 @@ impl Driver {
             let remedy = match reason {
                 NoEffect::SubnetsOff => "upgrade every node here, pause the link, remove every ACL with a subnet here, and resume the link",
                 NoEffect::GroupsOff => "set that option here",
-                _ => "correct it in the source",
+                NoEffect::PrincipalType if acl.principal.starts_with("RedpandaRole:") => "replace it with one for each member of the role",
+                NoEffect::PrincipalType | NoEffect::MappedSubnet => "correct it in the source",
+                NoEffect::PrincipalStar if !acl.principal.starts_with("User:") => "correct it in the source",
+                _ => return None,
             };
-            Finding::new(FindingKind::Acls, format!("{acl} has no effect here, because {reason}; {remedy}, or promote with --accept acls"))
+            let message = format!("{acl} has no effect here, because {reason}; {remedy}, or promote with --accept acls");
+            Some(Finding::new(FindingKind::Acls, message))
         };
-        stored.filter(|(acl, _)| theirs.contains(&(&*acl.principal, &*acl.host, &*acl.resource_name))).map(finding).collect()
+        stored.filter(|(acl, _)| theirs.contains(&(&*acl.principal, &*acl.host, &*acl.resource_name))).filter_map(finding).collect()
     }
 
     /// `None` if the source has no authorizer.
@@ -334,29 +346,13 @@ impl Driver {
     async fn read_group_options(&mut self, link: &Link) -> Result<BTreeMap<String, BTreeMap<String, String>>, SourceError> {
         let mut all = BTreeMap::new();
         for chunk in self.configurable_groups(link).await?.chunks(RESOURCES_PER_REQUEST) {
-            for (group, options) in self.read_options(ConfigKind::Group, chunk.to_vec()).await? {
+            for (group, options) in self.read_options(Platform::Kafka, ConfigKind::Group, chunk.to_vec()).await? {
                 let set: BTreeMap<_, _> =
                     options?.into_iter().filter(|it| it.is_override).map(|it| (it.name, it.value)).collect_by_insert();
                 all.extend((!set.is_empty()).then_some((group, set)));
             }
         }
         Ok(all)
-    }
-
-    /// Kafka's API does not reveal SCRAM secrets, so an operator must create these users.
-    async fn missing_users(&mut self) -> Result<Vec<Finding>, SourceError> {
-        let request = DescribeUserScramCredentialsRequest { users: None, ..Default::default() };
-        let response = self.source().any().await?.call(&request, 0..=0).await?;
-        check(response.error_code)?;
-        let image = self.node.image();
-        let own: BTreeSet<(&str, i8)> =
-            image.scram_credentials().map(|(user, _)| (user.name.as_str(), user.mechanism as i8)).collect_by_insert();
-        let theirs = response.results.iter().flat_map(|user| user.credential_infos.iter().map(|info| (user.user.as_str(), info.mechanism)));
-        let finding = |(user, mechanism): (&str, i8)| {
-            let bits = if mechanism == 1 { 256 } else { 512 };
-            Finding::new(FindingKind::Users, format!("user {user:?} has a SCRAM-SHA-{bits} password in the source, but none here"))
-        };
-        Ok(theirs.filter(|user| !own.contains(user)).map(finding).collect())
     }
 }
 

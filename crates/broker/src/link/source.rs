@@ -13,12 +13,14 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use milena_admin::link::SourceSettings;
 use milena_client::wire::Request;
-use milena_engine::metadata::links::{LinkConnection, LinkedTopic};
+use milena_config::transfer::Platform;
+use milena_engine::metadata::links::{Link, LinkConnection, LinkedTopic};
 use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_security::tls::Expiry;
 use milena_support::CollectByInsert;
 
 use crate::cluster::NodeContext;
@@ -150,6 +152,10 @@ pub(super) fn settings_of(connection: &LinkConnection) -> SourceSettings {
     serde_json::from_str(&connection.0).unwrap_or_default()
 }
 
+pub(super) fn platform_of(link: &Link) -> Platform {
+    Platform::of_cluster(&link.spec.source_cluster_id)
+}
+
 impl Source {
     /// Loads the credentials, but does not connect.
     pub(super) async fn new(node: &NodeContext, settings: SourceSettings, cluster_id: Option<&str>) -> Result<Self, SourceError> {
@@ -179,6 +185,10 @@ impl Source {
             open: None,
             spares: Vec::new(),
         }
+    }
+
+    pub(super) fn expiries(&self) -> Vec<Expiry> {
+        self.dialer.expiries_for_other_cluster()
     }
 
     /// The metadata of the named topics, or of all.

@@ -256,7 +256,10 @@ impl Survey {
         findings.extend(self.source_error.clone().map(|error| Problem::from(error).finding(FindingKind::Stopped, "the source")));
         for ((topic, partition), compared) in &self.partitions {
             let is_told = |problem: &Problem| self.source_error.clone().map(Problem::from).as_ref() == Some(problem);
-            let problem = compared.problem(link).filter(|problem| !is_told(problem));
+            let mut problem = compared.problem(link).filter(|problem| !is_told(problem));
+            if let Some(problem) = problem.as_mut().filter(|_| compared.source == Err(SourceError::Recreated)) {
+                problem.message += "; save what you need, and delete the topic here to copy the new one";
+            }
             findings.extend(problem.map(|problem| problem.finding(FindingKind::Stopped, format_args!("{topic}-{partition}"))));
             if let Some(start) = compared.copy.as_ref().and_then(|copy| copy.restarted_at) {
                 let message = format!("the source's retention overtook the copy, which began again at offset {start}");

@@ -411,7 +411,7 @@ metrics! {
     /// Findings of the health model, from this node's own state and metadata. Codes without a finding are left out.
     health_findings: Series<Numbers, ByFinding> = "milena_health_findings";
     /// When the first entry of a listener's store expires, in seconds since 1970. The stores are `keystore`, with the whole chain,
-    /// `truststore` and `crl`.
+    /// `truststore` and `crl`. The stores of a running cluster link have the listener `link:NAME`.
     tls_expiry: Series<Numbers, ByStore> = "milena_tls_expiry_timestamp_seconds";
     /// Topics in the metadata of the cluster.
     metadata_topics: Gauge = "milena_metadata_topics", kafka "kafka.controller:type=KafkaController,name=GlobalTopicCount";

@@ -6,3 +6,4 @@ pub mod checkpoint;
 pub mod loss;
 pub mod offsets;
 pub mod readiness;
+pub mod stall;

@@ -170,6 +170,7 @@ pub struct ClientTls {
     config: Arc<ClientConfig>,
     subject: Option<Arc<str>>,
     expiries: Arc<[Expiry]>,
+    key_expiry: Option<Arc<Expiry>>,
 }
 
 impl ClientTls {
@@ -186,6 +187,7 @@ impl ClientTls {
         let verifier = ServerVerifier { trust, checks_host };
         let key = stores::own_key(options, &provider, read)?;
         let subject = key.as_ref().and_then(|(key, _)| key.cert.first()).map(|leaf| name::describe(leaf).into());
+        let key_expiry = key.as_ref().and_then(|(key, _)| Expiry::first_of(Store::Key, &key.cert)).map(Arc::new);
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions).map_err(no_suite)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match key {
@@ -193,7 +195,7 @@ impl ClientTls {
             None => builder.with_no_client_auth(),
         };
         config.resumption = rustls::client::Resumption::disabled();
-        Ok(Self { config: Arc::new(config), subject, expiries: expiries.into() })
+        Ok(Self { config: Arc::new(config), subject, expiries: expiries.into(), key_expiry })
     }
 
     /// A client without a certificate that trusts only `certificates`, for protocols that Kafka's options do not configure.
@@ -204,7 +206,7 @@ impl ClientTls {
         let builder = builder.expect("the default provider supports the default versions").dangerous();
         let mut config = builder.with_custom_certificate_verifier(verifier).with_no_client_auth();
         config.resumption = rustls::client::Resumption::disabled();
-        Self { config: Arc::new(config), subject: None, expiries: Arc::default() }
+        Self { config: Arc::new(config), subject: None, expiries: Arc::default(), key_expiry: None }
     }
 
     /// For clients that run rustls themselves. They should pass its errors to [`explain`].
@@ -215,6 +217,11 @@ impl ClientTls {
     /// What expires first in the configured trust store and revocation lists.
     pub fn expiries(&self) -> &[Expiry] {
         &self.expiries
+    }
+
+    /// The first expiry in the chain of the client's own certificate.
+    pub fn key_expiry(&self) -> Option<&Expiry> {
+        self.key_expiry.as_deref()
     }
 
     /// The subject of the client's own certificate, quoted for messages. A server's alert does not name what it refused.

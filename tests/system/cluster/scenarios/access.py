@@ -244,8 +244,8 @@ def a_link_reports_what_it_ignores(context: Context, source: Site) -> None:
     target.apply('[user_groups.g]\nacls = [{ role = "producer", topic = "t" }]', 1, "would match no client")
     target.expect(0, "", "link", "create", "old", "--source-bootstrap-server", source.cluster.bootstrap, "--topics", "near|far")
     status = lambda: target.tool("link", "status", "old").stdout  # noqa: E731
-    wait_for(lambda: f"the obstacles in {status()}", lambda: "Group:finance" in status() and "10.0.0.0/33" in status())
-    check(status().count("[acls]") == 4, status())
+    wait_for(lambda: f"the obstacles in {status()}", lambda: "Group:finance" in status())
+    check(status().count("[acls]") == 3 and "10.0.0.0/33" not in status(), status())
     target.expect(1, "has no effect here", "link", "promote", "old", "--timeout", "5s")
     target.expect(0, "", "link", "promote", "old", "--accept", "acls")
     target.acl("--remove --deny-principal User:* --deny-host 127.0.0.1/24 --topic near")

@@ -4,12 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use milena_engine::log::retain::RetentionLimits;
+use milena_engine::log::retain::{RetentionLimits, RetentionOptions};
 use milena_engine::log::{self, AbortedTransaction, Epochs, Log};
 use milena_engine::replica::follower::{Fetched, Truncation, truncate_to};
 use milena_engine::replica::view::View;
 use milena_engine::tier::{TierStart, plan};
-use milena_engine::types::{Offset, Waiter};
+use milena_engine::types::{Offset, Timestamp, Waiter};
 use milena_protocol::ErrorCode;
 
 use super::following::Position;
@@ -103,6 +103,19 @@ impl Partition {
         let manifest = replicas.tier.as_ref().and_then(|tier| tier.known_manifest(self.key())).filter(|_| decides);
         let expired = manifest.map_or(start, |manifest| plan::expired_within(limits, &manifest, &state.log, start));
         expired.min(state.replica.high_watermark())
+    }
+
+    /// `retention.ms`, if the oldest records of this copy are older, on its disk or in the object store.
+    pub(crate) fn exceeded_retention_ms(&self, replicas: &Replicas, now: Timestamp) -> Option<i64> {
+        let manifest = replicas.tier.as_ref().and_then(|tier| tier.known_manifest(self.key()));
+        let state = self.lock().ok()?;
+        let by_age = RetentionOptions { bytes: None, ..state.log.retention_options() };
+        let start = state.first_offset();
+        let kept_from = match manifest {
+            Some(manifest) if start < state.log.start() => plan::expired_within(by_age.at(now), &manifest, &state.log, start),
+            _ => state.log.retained_within(by_age.at(now), state.replica.high_watermark()).unwrap_or(start),
+        };
+        by_age.ms.filter(|_| kept_from > start)
     }
 
     /// Moves the local start to the offset that `decide` returns, and keeps the partition's start.

@@ -13,6 +13,7 @@ use milena_os::Os;
 use milena_os::net::Stream;
 use milena_os::thread::Worker;
 use milena_security::sasl::{Credentials, Exchange, Nonce};
+use milena_security::tls::Expiry;
 use milena_security::{ClientSecurity, Identity};
 
 use super::{Listener, Security, load};
@@ -75,6 +76,12 @@ impl Dialer {
 
     pub(crate) fn logs_in_to_other_cluster(&self) -> bool {
         self.other_cluster.as_ref().is_some_and(|other| other.client.identity().is_some())
+    }
+
+    /// The first expiry in each store that is used for another cluster.
+    pub(crate) fn expiries_for_other_cluster(&self) -> Vec<Expiry> {
+        let tls = self.other_cluster.iter().filter_map(|other| other.client.tls.as_ref());
+        tls.flat_map(|tls| tls.expiries().iter().chain(tls.key_expiry())).cloned().collect()
     }
 
     async fn client(&self) -> io::Result<Option<ClientSecurity>> {

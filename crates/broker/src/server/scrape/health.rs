@@ -70,7 +70,7 @@ pub(super) fn report(broker: &Broker, cache: &Cache) {
     }
     let series = |((code, severity), count)| (format!("{},{}", label("code", code), label("severity", severity)).into(), count);
     metrics.health_findings.set(counts.into_iter().map(series).collect());
-    let expiries = broker.node.cluster.security.expiries().into_iter();
+    let expiries = broker.node.cluster.security.expiries().into_iter().chain(broker.links.expiries());
     let series = |listener: &str, store| format!("{},{}", label("listener", listener), label("store", store)).into();
     metrics.tls_expiry.set(expiries.map(|(listener, expiry)| (series(&listener, expiry.store.name()), expiry.at as f64)).collect());
 }

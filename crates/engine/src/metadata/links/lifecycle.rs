@@ -1,5 +1,7 @@
 //! Creates, changes, ends and deletes links.
 
+use milena_config::topic::RETENTION_PAUSED_UNTIL_MS;
+
 use super::stored::{
     self, CONNECTION, EARLIER_PRODUCERS, FORMER_LINK, GROUPS, IMPORTED_PRODUCERS, INDEX, LINK, PRODUCER_ID_FLOOR, QUOTAS, REPORT,
     SHARED_ACLS, Values, resource,
@@ -9,7 +11,7 @@ use super::{CopiedState, Link, LinkChange, LinkConnection, LinkError, LinkNotice
 use crate::metadata::configs::MAX_TEXT;
 use crate::metadata::gates::{self, GateError};
 use crate::metadata::producer_ids::RANDOM_IDS;
-use crate::metadata::{Metadata, Record, Reply, check_topic_name};
+use crate::metadata::{ConfigResource, Metadata, Record, Reply, check_topic_name};
 use crate::planted::Planted;
 use crate::types::{BrokerId, LeaderEpoch, PartitionIndex, ProducerId, Timestamp};
 
@@ -72,12 +74,22 @@ impl Metadata {
                 notes.into_iter().filter_map(|note| stored::note_record(&self.image, &name, note)).collect()
             }
             (LinkStep::NoteStops(causes), Active | Paused) => self.note_stops(&link, &causes)?,
-            (LinkStep::Promote(copied), Frozen) => {
-                [enter(Promoted), self.end_copying(&link, &copied, 1)?, self.release_groups(&link)].concat()
-            }
+            (LinkStep::Promote(copied), Frozen) => [
+                enter(Promoted),
+                self.end_copying(&link, &copied, 1)?,
+                self.pause_retention(now, &link, &copied),
+                self.release_groups(&link),
+            ]
+            .concat(),
             (LinkStep::BeginFailover(copied), Frozen) => {
                 let report = self.report_records(&link, &copied.report);
-                [report, enter(FailingOver), self.end_copying(&link, &copied, FAILOVER_EPOCH_STEP)?].concat()
+                [
+                    report,
+                    enter(FailingOver),
+                    self.end_copying(&link, &copied, FAILOVER_EPOCH_STEP)?,
+                    self.pause_retention(now, &link, &copied),
+                ]
+                .concat()
             }
             (LinkStep::CompleteFailover, FailingOver) => [enter(FailedOver), self.release_groups(&link)].concat(),
             (_, state) => return Err(LinkError::State(state)),
@@ -205,6 +217,17 @@ impl Metadata {
             records.push(allocate_from(copied.max_producer_id.checked_add(PRODUCER_ID_STEP).ok_or(LinkError::Exhausted)?));
         }
         Ok(records)
+    }
+
+    /// In the entry that ends the link, so that retention cannot run first. It never shortens a pause.
+    fn pause_retention(&self, now: Timestamp, link: &Link, copied: &CopiedState) -> Vec<Record> {
+        let name = RETENTION_PAUSED_UNTIL_MS.row.name;
+        let pause = |(topic, ms): (&String, &i64)| {
+            let present = self.image.topic_configs(topic).and_then(|options| options.get(name)?.trim().parse().ok());
+            let until = now.get().saturating_add(*ms).max(present.unwrap_or(0));
+            stored::set(&ConfigResource::topic(topic), name, until)
+        };
+        copied.retention_pauses.iter().filter(|(topic, _)| self.image.unfinished_link_of(topic) == Some(&link.name)).map(pause).collect()
     }
 
     /// The producers that came from one source may have the IDs of another source's.

@@ -202,6 +202,9 @@ pub struct CopiedState {
     /// What a failover loses, in the broker's encoding. It is stored if every node has the feature, and ignored otherwise.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub report: String,
+    /// For how many milliseconds the retention of these topics is paused. Release 0.10.0 ignores it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub retention_pauses: BTreeMap<String, i64>,
 }
 
 /// Something that a step has left out.

@@ -354,3 +354,16 @@ fn only_a_stop_raises_the_feature_level_and_a_later_step_clears_it() {
         assert_eq!((metadata.image().linked_topics("east")[0].stop(), metadata.image().feature_level(LINK_FEATURE)), (cause, level));
     }
 }
+
+#[test]
+fn the_end_of_a_link_pauses_the_retention_of_the_named_copies() {
+    for end in [LinkStep::Promote, LinkStep::BeginFailover] {
+        let mut metadata = linked();
+        let retention_pauses = ["orders", "unknown"].map(|topic| (topic.to_owned(), i64::MAX)).into();
+        let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), retention_pauses, ..no_transactions() };
+        change(&mut metadata, None, LinkStep::Freeze).unwrap();
+        change(&mut metadata, None, end(copied)).unwrap();
+        let until = |topic| metadata.image().topic_configs(topic)?.get("milena.retention.paused.until.ms").cloned();
+        assert_eq!([until("orders"), until("unknown")], [Some(i64::MAX.to_string()), None]);
+    }
+}

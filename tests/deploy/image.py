@@ -86,6 +86,8 @@ def commands(engine: Engine) -> None:
         (["/opt/bitnami/kafka/bin/kafka-topics.sh", "--version"], "4.3.1"),
         (["storage", "version-mapping"], "metadata.version="),
         (["groups", "--help"], "--bootstrap-server"),
+        (["redpanda", "start", "--smp", "1"], "Coming from Redpanda"),
+        (["rpk", "cluster", "health"], "Coming from Redpanda"),
         (["cub", "kafka-ready", "-b", "localhost:9092", "1", "0"], "0 of 1 brokers"),
     ]:
         output = finish(engine, *words)

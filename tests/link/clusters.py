@@ -109,8 +109,8 @@ class Cluster:
                 **{f"{topic}.num.partitions": 3 for topic in INTERNAL_TOPICS},
                 **{f"{topic}.replication.factor": len(public) for topic in INTERNAL_TOPICS},
                 **{f"{topic}.min.isr": min(2, len(public)) for topic in INTERNAL_TOPICS[1:]},
-                **options,
                 **({} if java else {"metrics.listener": ""}),
+                **options,
             })
             subprocess.run([*storage, "format", "-t", cluster_id, "-c", file], check=True, capture_output=True)
         self.start(*range(1, len(public) + 1))

@@ -1,7 +1,7 @@
 """A transactional producer that follows commands on standard input, and answers each with `done` or the name of its error.
 
 usage: job.py ADDRESS TRANSACTIONAL_ID TOPIC TIMEOUT_MS
-The commands are `write VALUE...`, `offsets GROUP`, `commit` and `abort`
+The commands are `stamp TIMESTAMP` for the later records, `write VALUE...`, `offsets GROUP`, `commit` and `abort`
 """
 import sys
 
@@ -14,12 +14,15 @@ options = {"bootstrap.servers": address, "log_level": 0}
 producer = Producer({**options, "transactional.id": transactional_id, "transaction.timeout.ms": timeout_ms})
 producer.init_transactions(TIMEOUT_SECONDS)
 print("done", flush=True)
+timestamp = 0
 for command, *words in map(str.split, sys.stdin):
     try:
-        if command == "write":
+        if command == "stamp":
+            timestamp = int(words[0])
+        elif command == "write":
             producer.begin_transaction()
             for word in words:
-                producer.produce(topic, word)
+                producer.produce(topic, word, timestamp=timestamp)
             producer.flush(TIMEOUT_SECONDS)
         elif command == "offsets":
             group = Consumer({**options, "group.id": words[0]}).consumer_group_metadata()

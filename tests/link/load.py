@@ -1,4 +1,6 @@
-"""The load of `recovery.py`. `load.py ADDRESS NAME` writes with librdkafka until its input ends, and prints each event as JSON.
+"""The load of `recovery.py`. `load.py OPTIONS NAME [score]` writes with librdkafka until its input ends, and prints each event as JSON.
+
+OPTIONS are the clients' options in JSON. With `score`, an exactly-once application also copies `events` to `scores`.
 
 A write is `["written", topic, partition, offset, key, value, time]`, where the time is that of its acknowledgement or commit, in ms.
 A record that the group `billing` has processed is `["consumed", partition, offset]`.
@@ -25,8 +27,8 @@ def report_write(error: KafkaError | None, sent: Message) -> None:
         report("written", sent.topic(), sent.partition(), sent.offset(), sent.key().decode(), sent.value().decode(), time.time() * 1000)
 
 
-def produce(address: str, name: str) -> None:
-    producer = Producer({"bootstrap.servers": address, "enable.idempotence": True})
+def produce(client: dict[str, str], name: str) -> None:
+    producer = Producer({**client, "enable.idempotence": True})
     for number in itertools.takewhile(lambda _: not ended.wait(0.03), itertools.count()):
         producer.produce("events", f"{name}-{number}", f"key{number}", on_delivery=report_write)
         producer.produce("profiles", f"{name}-{number}", f"key{number % 50}", on_delivery=report_write)
@@ -35,8 +37,8 @@ def produce(address: str, name: str) -> None:
     producer.flush()
 
 
-def transact(address: str, name: str) -> None:
-    producer = Producer({"bootstrap.servers": address, "transactional.id": "orders", "transaction.timeout.ms": 10000})
+def transact(client: dict[str, str], name: str) -> None:
+    producer = Producer({**client, "transactional.id": "orders", "transaction.timeout.ms": 10000})
     producer.init_transactions()
     for number in itertools.takewhile(lambda _: not ended.is_set(), itertools.count()):
         sent: list[Message] = []
@@ -53,9 +55,9 @@ def transact(address: str, name: str) -> None:
             report_write(None, message)
 
 
-def consume(address: str) -> None:
+def consume(client: dict[str, str]) -> None:
     options = {"group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False, "session.timeout.ms": 6000}
-    consumer = Consumer({"bootstrap.servers": address, **options})
+    consumer = Consumer(client | options)
     consumer.subscribe(["events"])
     while not ended.is_set():
         records = [record for record in consumer.consume(8, 0.3) if not record.error()]
@@ -69,10 +71,28 @@ def consume(address: str) -> None:
     consumer.close()
 
 
+def score(client: dict[str, str]) -> None:
+    """Each result has its input's timestamp, so one that is computed again equals the lost one."""
+    options = {"group.id": "scoring", "auto.offset.reset": "earliest", "enable.auto.commit": False, "session.timeout.ms": 6000}
+    consumer = Consumer(client | options)
+    producer = Producer({**client, "transactional.id": "scoring", "transaction.timeout.ms": 10000})
+    producer.init_transactions()
+    consumer.subscribe(["events"])
+    while not ended.is_set():
+        if records := [record for record in consumer.consume(50, 0.3) if not record.error()]:
+            producer.begin_transaction()
+            for record in records:
+                producer.produce("scores", record.value(), record.key(), timestamp=record.timestamp()[1])
+            positions = [position for position in consumer.position(consumer.assignment()) if position.offset >= 0]
+            producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata())
+            producer.commit_transaction()
+    consumer.close()
+
+
 if __name__ == "__main__":
-    address, name = sys.argv[1:]
-    threads = [threading.Thread(target=work, args=(address, name)) for work in (produce, transact)]
-    threads.append(threading.Thread(target=consume, args=(address,)))
+    client, name = json.loads(sys.argv[1]), sys.argv[2]
+    threads = [threading.Thread(target=work, args=(client, name)) for work in (produce, transact)]
+    threads += [threading.Thread(target=work, args=(client,)) for work in ([consume, score] if sys.argv[3:] else [consume])]
     for thread in threads:
         thread.start()
     sys.stdin.read()

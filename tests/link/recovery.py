@@ -9,14 +9,17 @@ from typing import Any
 
 from clusters import HERE, TIMEOUT_SECONDS, Site, packages, until
 from migration import Records, read
-from regions import Page, Region, succeeds
+from regions import Page, Region, Security, succeeds
+from second_use import values as committed_values
 
 TOPICS = {"events": 3, "orders": 2, "profiles": 1, "archive": 1}
 TIERING = ["remote.storage.enable=true", "local.retention.bytes=1", "segment.bytes=1048576"]
-ON_STANDBY = "--bootstrap-server standby:9092"
+ON_STANDBY = "--profile standby"
 STATUS = f"link status dr {ON_STANDBY}"
-REVERSE = f"link reverse dr {ON_STANDBY} --reverse-bootstrap-server standby:9092"
-APPEND = f"link reverse dr {ON_STANDBY} --append"
+REVERSE = f"link reverse dr {ON_STANDBY} --source-profile primary --reverse-config standby-link.properties"
+REVERSE_AGAIN = "link reverse dr --profile primary --source-profile standby --reverse-config primary-link.properties"
+APPEND = f"link reverse dr {ON_STANDBY} --source-profile primary --append"
+REWIND = f"group seek scoring --to 2027-01-04T09:30:00Z {ON_STANDBY}"
 
 
 @dataclass(frozen=True)
@@ -31,7 +34,8 @@ class Write:
 
 class Load:
     def __init__(self, site: Site, region: Region, name: str) -> None:
-        command = [str(packages.python_with_clients()), str(HERE / "load.py"), region.cluster.bootstrap, name]
+        command = [str(packages.python_with_clients()), str(HERE / "load.py"), json.dumps(region.client_options("app", region.local)), name]
+        command += ["score"] if region.security else []
         self.process = site.start(f"load-{name}", command, piped=True)
         self.writes: list[Write] = []
         self.consumed: set[tuple[int, int]] = set()
@@ -116,9 +120,18 @@ def save_lost_records(site: Site, preview: str, lost: list[Write]) -> None:
     assert not unsaved, f"the commands did not save {unsaved[:3]}:\n{preview}"
 
 
-def disaster(site: Site, way: str, *, tiered: bool) -> None:
-    """`way` is "link" or "append"."""
-    primary, standby = (Region(site, name, 3, tiered=tiered) for name in ("primary", "standby"))
+def rewind(site: Site, page: Page, losses: dict[str, Any]) -> None:
+    """Moves the exactly-once application to the report's time, less the ten seconds for which its transactions may be open."""
+    seconds = (losses["failed_over_at_ms"] - losses["behind_ms"]) // 1000 - 10
+    moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
+    site.tool(*(moment if word.endswith("Z") else word for word in page.words(REWIND)))
+
+
+def disaster(site: Site, way: str, *, tiered: bool, secured: bool = False) -> None:
+    """`way` is "link" or "append". A secured pair also runs an exactly-once application."""
+    security = Security(site) if secured else None
+    primary, standby = (Region(site, name, 3, tiered=tiered, security=security) for name in ("primary", "standby"))
+    site.tool("topics", "create", "scores", *primary.at)
     page = Page(site, primary, standby)
     options = {"profiles": ["cleanup.policy=compact", "segment.ms=2000"], "archive": TIERING if tiered else ["min.insync.replicas=3"]}
     options["orders"] = ["milena.protection.enable=true"]
@@ -127,7 +140,7 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
     primary.start_registry()
     standby.start_registry()
     first_id = primary.register("orders-value", "id")
-    page.run(f"link create dr {ON_STANDBY} --source-bootstrap-server primary:9092")
+    page.run(f"link create dr {ON_STANDBY} --source-config primary-link.properties")
     site.caught_up(standby.cluster.bootstrap, "dr")
     until("the standby's schema", lambda: standby.has_schema(first_id, "id"))
     assert "no offset is missing" in page.run(STATUS)
@@ -136,7 +149,8 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
     before.wait_for(25 if tiered else 8)
     if tiered:
         until("an upload", lambda: any((site.directory / "primary-store").glob("topics/*/0/segments/*")))
-    until("the group's copy", lambda: site.status(standby.cluster.bootstrap, "dr")["groups"] == 1)
+    until("the group's copy", lambda: site.status(standby.cluster.bootstrap, "dr")["groups"] == 1 + secured)
+    until("the first results", lambda: not secured or committed_values(standby.cluster, "scores"))
     site.tool("topics", "create", "scratch", *primary.at)
     until("the copy of a new topic", lambda: "scratch" in page.run(STATUS, succeeds=None))
     site.tool("topics", "delete", "scratch", *primary.at)
@@ -158,6 +172,7 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
 
     link = json.loads(page.run(f"link failover dr {ON_STANDBY}", "--output", "json"))
     copied = read_all(standby)
+    copied_scores = len(committed_values(standby.cluster, "scores"))
     lost = absent(before.writes, copied)
     check_report(link, lost)
     processed = {write.value for write in before.writes if write.topic == "events" and (write.partition, write.offset) in before.consumed}
@@ -165,13 +180,19 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
     check_group(site, standby, copied["events"], processed)
     assert site.status(standby.cluster.bootstrap, "dr")["losses"] == link["losses"]
 
+    if secured:
+        rewind(site, page, link["losses"])
     during = Load(site, standby, "during")
     new_id = standby.register("orders-value", "id", "new")
     assert new_id > lost_id
     during.wait_for(6)
     primary.restart()
     until("the old primary's ends", lambda: "the source has offsets" in page.run(STATUS, succeeds=None))
+    inputs = {value for _, value, _ in copied["events"].values() if secured}
+    until("a result for every copied input", lambda: inputs <= set(committed_values(standby.cluster, "scores")))
     during.end(kill=False)
+    scores = committed_values(standby.cluster, "scores")
+    old_scores = committed_values(primary.cluster, "scores")
     current = read_all(standby)
     assert not absent(during.writes, current)
     processed |= values_of(during, current["events"])
@@ -179,7 +200,7 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
     if way == "link":
         refusal = page.run(REVERSE, succeeds=False)
         assert "protects orders" in refusal and "--append" in refusal, refusal
-        page.run("configs --alter --topic orders --delete-config milena.protection.enable --bootstrap-server primary:9092")
+        page.run("configs --alter --topic orders --delete-config milena.protection.enable --profile primary")
     reverse = REVERSE if way == "link" else APPEND
     preview = page.run(reverse, succeeds=False)
     assert f"ID {lost_id}: version 2 of orders-value" in preview and f"--id {lost_id}" in preview, preview
@@ -191,14 +212,17 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
 
     if way == "link":
         site.caught_up(primary.cluster.bootstrap, "dr")
-        page.run("link promote dr --bootstrap-server primary:9092")
+        page.run("link promote dr --profile primary")
         returned = read_all(primary)
         assert not absent([*during.writes, *(set(before.writes) - set(lost))], returned)
         assert all(returned[topic] == current[topic] for topic in TOPICS if topic != "profiles")
+        assert committed_values(primary.cluster, "scores") == scores
         assert "milena.protection.enable=true" in primary.options("orders")
     else:
         page.run(f"link delete dr {ON_STANDBY}")
         returned = read_all(primary)
+        assert committed_values(primary.cluster, "scores") == old_scores + scores[copied_scores:]
+        assert not secured or set(old_scores[copied_scores:]) & set(scores[copied_scores:]), "no lost result was computed again"
         for topic in set(TOPICS) - {"profiles"}:
             values = [value for _, value, _ in returned[topic].values()]
             written = [write.value for write in before.writes + during.writes if write.topic == topic]
@@ -214,9 +238,9 @@ def disaster(site: Site, way: str, *, tiered: bool) -> None:
     assert "_schemas" not in site.tool("cluster", "status", *primary.at)
 
     if way == "link":
-        page.run("link reverse dr --bootstrap-server primary:9092 --reverse-bootstrap-server primary:9092", succeeds=False)
+        page.run(REVERSE_AGAIN, succeeds=False)
         site.tool("configs", "--alter", "--topic", "orders", "--delete-config", "milena.protection.enable", *standby.at)
-        page.run("link reverse dr --bootstrap-server primary:9092 --reverse-bootstrap-server primary:9092", "--execute")
+        page.run(REVERSE_AGAIN, "--execute")
         site.caught_up(standby.cluster.bootstrap, "dr")
         until("the standby's new schemas", lambda: standby.has_schema(new_id + 1, "refund"))
 

@@ -93,7 +93,11 @@ mod tests {
         ];
         for (outcome, expected) in cases {
             let outcomes = [outcome, Outcome::new("other", Verdict::Passed)];
-            assert_eq!([Level::Ci, Level::Release].map(|level| summarize(level, &outcomes, Duration::ZERO).is_ok()), expected, "{outcomes:?}");
+            assert_eq!(
+                [Level::Ci, Level::Release].map(|level| summarize(level, &outcomes, Duration::ZERO).is_ok()),
+                expected,
+                "{outcomes:?}"
+            );
         }
         assert!(!partial().is_clean());
     }

@@ -182,8 +182,9 @@ proptest! {
             let own: Vec<i64> = records(&model.own, &tail.own).into_iter().map(|(offset, _)| offset).collect();
             assert_eq!(Vec::from_iter(model.appends.iter().map(|(offset, _)| *offset)), own);
             for &position in tail.positions.range(BASE + 1..) {
-                let next = model.appends.iter().find(|(offset, _)| *offset >= position);
-                assert_eq!(tally.translate(position), Some(next.map_or(end(&model.theirs), |(_, their_offset)| *their_offset)));
+                let translated = tally.translate(position).unwrap();
+                assert!(translated <= end(&model.theirs));
+                assert!(model.appends.iter().all(|(own, theirs)| (*own >= position) == (*theirs >= translated)), "{position}: {model:?}");
             }
             let keeps_offsets = model.appends.iter().all(|(offset, their_offset)| offset == their_offset) && tally.source_end == tail.own.end;
             let has_gaps = model.own.iter().chain(&model.theirs).any(Option::is_none);

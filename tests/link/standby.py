@@ -16,7 +16,8 @@ def standby_access(site: Site) -> None:
         return site.tool("link", *words, *standby.at, succeeds=succeeds)
 
     def scrape() -> str:
-        return str(urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{metrics}/metrics", timeout=60).read().decode())
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        return str(opener.open(f"http://{metrics}/metrics", timeout=60).read().decode())
 
     def read_settings_again() -> None:
         link("update", "dr", "--throttle", "0")
@@ -24,8 +25,8 @@ def standby_access(site: Site) -> None:
     site.tool("topics", "create", "orders", *primary.at)
     primary.add_user("reports")
     standby.add_user("operator")
-    # The last three match nobody in either cluster.
-    for acl in ("User:reports --topic orders", "User:app --topic orders*", "User:shop-* --topic orders", "User:app --topic a --allow-host db"):
+    matching_nobody = ("User:app --topic orders*", "User:shop-* --topic orders", "User:app --topic a --allow-host db")
+    for acl in ("User:reports --topic orders", *matching_nobody):
         site.tool("acls", "--add", "--operation", "Read", "--allow-principal", *acl.split(), *primary.at)
     assert "add --source-config" in link("create", "dr", "--source-bootstrap-server", primary.wan.bootstrap, succeeds=False)
     link("create", "dr", "--source-config", primary.client_file("link", primary.wan.bootstrap))

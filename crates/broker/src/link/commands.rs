@@ -177,7 +177,8 @@ async fn creation(
     let (connection, mut source) = (encode(&settings), Source::new(node, settings, None).await?);
     let (view, image) = (source.view(None).await?, node.image());
     if view.cluster_id == node.cluster.id {
-        return Err(Problem::lasting(format!("the source has this cluster's own ID, {}", view.cluster_id)));
+        let remedy = "check the source's address, or create this cluster again with another ID, which is `clusterId` in the Helm chart";
+        return Err(Problem::lasting(format!("the source has this cluster's own ID, {}; {remedy}", view.cluster_id)));
     }
     let clashes: Vec<&str> = topics_of(&view, |name| filter.selects(name) && Some(name) != tolerated)
         .into_iter()

@@ -131,7 +131,10 @@ pub(super) fn access_remedy(config: &BrokerConfig) -> Option<String> {
     directories(config).into_iter().find_map(|directory| {
         let owner = directory.join("__cluster_metadata-0").ancestors().find_map(|path| path.metadata().ok())?;
         let (uid, gid, path) = (owner.uid(), owner.gid(), directory.display());
-        let remedy = format!("run the container as its owner, in Compose with `user: \"{uid}:{gid}\"`");
+        let remedy = match variable("KUBERNETES_SERVICE_HOST") {
+            Some(_) => format!("run the pod as its owner, with `runAsUser: {uid}` in its security context"),
+            None => format!("run the container as its owner, in Compose with `user: \"{uid}:{gid}\"`"),
+        };
         (uid != user).then(|| format!("user {user} cannot write to {path}; {remedy}"))
     })
 }

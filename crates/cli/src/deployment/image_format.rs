@@ -28,6 +28,10 @@ pub(crate) fn format(config: &BrokerConfig, credentials: &[(ScramUser, ScramCred
     flags.extend(variable(INITIAL_CONTROLLERS).map(|voters| format!("--initial-controllers={voters}")));
     flags.extend(variable(FURTHER_FLAGS).unwrap_or_default().split_whitespace().map(str::to_owned));
     let report = crate::storage::format_with_flags(config, &flags, credentials)?;
+    if report.formatted.is_empty() && variable("ADD_SCRAM").is_some() {
+        let reason = "ADD_SCRAM applies only to a new cluster; change a password with `milena user update`";
+        tracing::info!(reason, "add_scram_ignored");
+    }
     for formatted in report.formatted {
         tracing::info!(directory = %formatted.path.display(), cluster_id, "directory_formatted");
     }

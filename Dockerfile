@@ -16,7 +16,7 @@ COPY --from=build /milena /milena
 
 FROM debian:bookworm-slim
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends ca-certificates curl jq libgssapi-krb5-2 netcat-openbsd \
+    && apt-get install --yes --no-install-recommends ca-certificates curl jq libgssapi-krb5-2 netcat-openbsd openssl \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=binary /milena /usr/bin/milena
 RUN --mount=source=deploy/container,target=/mnt/container /mnt/container/install

@@ -75,11 +75,6 @@ def values(work: Path) -> None:
         reused = shutil.copytree(CHART, work / f"values-of-{release}")
         (reused / "values.yaml").write_text(run("git", "-C", REPOSITORY, "show", f"{release}:deploy/helm/milena/values.yaml"))
         run(HELM, "template", "events", reused, "--set", "image.repository=milena")
-    released = work / "chart-0.9.0"
-    released.mkdir()
-    run("sh", "-c", f"git -C {REPOSITORY} archive 7a64ce9a:deploy/helm/milena | tar -x -C {released}")
-    earlier = ["--set", "image.repository=milena,image.tag=1,topics.orders.partitions=3,rack.enabled=true,rollingRestart.enabled=true"]
-    check(run(HELM, "template", "events", released, *earlier) == run(*template, *earlier), "the values of 0.9.0 render differently")
     version = run(image(work) / "usr/bin/milena", "--version").split()[1]
     check(f'"milena:{version}"' in run(*template), "the chart's default tag is not the binary's version")
     manual = (REPOSITORY / "docs/manual/kubernetes.md").read_text()

@@ -165,7 +165,8 @@ class Kubelet(threading.Thread):
             return re.sub(r"\$\$|\$\((\w+)\)", lambda found: environment.get(found[1], found[0]) if found[1] else "$", text)
 
         for row in specification.get("env", []):
-            environment[row["name"]] = fields[row["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in row else expand(row["value"])
+            value = row.get("value", "")
+            environment[row["name"]] = fields[row["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in row else expand(value)
         host_name = f"{spec['hostname']}.{spec['subdomain']}.{NAMESPACE}.svc.cluster.local" if "subdomain" in spec else metadata["name"]
         command = [expand(word) for word in specification.get("command", ENTRYPOINT) + specification.get("args", [])]
         mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in specification["volumeMounts"]}

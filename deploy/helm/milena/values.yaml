@@ -25,29 +25,47 @@ controllers: 3
 clusterId: ""
 clusterDomain: cluster.local
 
-# SSL, SASL_PLAINTEXT and SASL_SSL need their options in `config` or `existingSecret`.
+# TLS on every listener, SCRAM logins, ACLs, and the super user `admin`, whose password and client file are in the Secret NAME-admin.
+# cert-manager issues the certificates if `certificate.issuerRef` names an issuer. Otherwise a Job generates them once, for five years.
+# This cannot change in a running cluster.
+security:
+  enabled: false
+
+# For a security setup of your own. They default to PLAINTEXT, and other protocols need their options in `config` or `existingSecret`.
 # The listeners are named CLIENT (9092), CONTROLLER (9093), INTERNAL (9094) and EXTERNAL (9095).
 protocols:
-  client: PLAINTEXT
+  client: ""
   # For both INTERNAL and CONTROLLER.
-  internal: PLAINTEXT
-  # Required if `external.enabled` is true.
+  internal: ""
+  # Required if `external.enabled` is true, unless `security.enabled` is.
   external: ""
 
 # Lines for server.properties. They override the chart's defaults for replication. Quote numbers above 2^53.
 config: {}
 # A Secret with MILENA_* variables, for options that hold passwords. If the nodes use SCRAM among themselves,
-# also give it ADD_SCRAM, such as SCRAM-SHA-512=[name=admin,password=secret].
+# also give it ADD_SCRAM, such as SCRAM-SHA-512=[name=admin,password=secret]. It applies only to a new cluster.
+# The nodes read the Secret when they start, so after a change also change a value of `podAnnotations`, and upgrade.
 existingSecret: ""
 extraEnv: []
 # For key stores and certificates.
 extraVolumes: []
 extraVolumeMounts: []
+# Further containers of the nodes' pods. An unready sidecar makes its pod unready.
+initContainers: []
+sidecars: []
 
 storage:
   size: 100Gi
   # Defaults to the cluster's default class.
   className: ""
+  # Of the PersistentVolumeClaims. Kubernetes applies them only to new claims.
+  annotations: {}
+
+service:
+  # Of the bootstrap Service.
+  annotations: {}
+  # Of the headless Service.
+  nodesAnnotations: {}
 
 # The page cache counts towards a memory limit, so a low limit slows consumers.
 resources:
@@ -70,6 +88,14 @@ external:
   firstNodePort: 31092
   annotations: {}
   loadBalancerSourceRanges: []
+  # One more Service of the same type, NAME-external, which leads to any broker.
+  bootstrap:
+    enabled: false
+    # Its host name, for the certificate.
+    host: ""
+    # With NodePort. Defaults to firstNodePort - 1.
+    nodePort: 0
+    annotations: {}
 
 # Sets broker.rack to a label of the pod's node, spreads the pods evenly over its values, and lets consumers read from their own rack.
 # Creates a ClusterRole that can get nodes.
@@ -79,17 +105,19 @@ rack:
   # Use ScheduleAnyway if existing volumes are not spread evenly. Otherwise a pod whose volume is in a full zone stays Pending.
   whenUnsatisfiable: DoNotSchedule
 
-# After `helm upgrade`, a Job restarts the outdated pods with `milena cluster rolling-restart`. Give Helm a --timeout that covers all of them.
+# After `helm upgrade` and `helm rollback`, a Job restarts the outdated pods with `milena cluster rolling-restart`. Helm's --timeout must
+# cover all of them. The Job needs a Role, so whoever installs the chart must be allowed to create one.
 rollingRestart:
-  enabled: false
+  # By default it is on wherever it can run, if Helm has installed the cluster with chart 0.11.0 or later, or with `security.enabled`.
+  enabled: null
   # The limit for each pod.
   timeoutSeconds: 600
   # Needed with fewer than three nodes, or if a partition has one replica.
   allowDowntime: false
   # Needed once if a certificate is meant to change its subject or to lose a name.
   allowSecurityChange: false
-  # A Secret whose key client.properties holds the Job's login. Required unless protocols.client is PLAINTEXT. Its other keys,
-  # such as a trust store, are files in /etc/milena-client too.
+  # A Secret whose key client.properties holds the Job's login. Required if protocols.client is set to a secured protocol. Its other
+  # keys are files in /etc/milena-client too, and the CA of `certificate` is /etc/milena-ca/ca.crt.
   clientSecret: ""
 
 # For Argo CD and `helm rollback`, which bypass the chart's own checks: a Job refuses the same upgrades before anything changes.
@@ -122,7 +150,7 @@ certificate:
   enabled: false
   # Such as {name: my-ca, kind: ClusterIssuer}. Required.
   issuerRef: {}
-  # Names besides those of the pods and Services, such as the hosts of the external listener.
+  # Names besides those of the pods and Services and the hosts in `external`.
   dnsNames: []
 
 # The schema registry, on port 8081 of every pod and of the clients' Service. Its `registry.*` options go in `config`.
@@ -155,6 +183,14 @@ serviceMonitor:
   labels: {}
   # Further fields of the endpoint, such as interval, basicAuth or tlsConfig.
   endpoint: {}
+# A PrometheusRule with Milena's alerts. They cover every cluster that Prometheus scrapes, so enable them in one release.
+alerts:
+  enabled: false
+  labels: {}
+# A ConfigMap with the Grafana dashboard, and the label grafana_dashboard that Grafana's sidecar looks for.
+dashboard:
+  enabled: false
+  labels: {}
 
 # With OnDelete, only you or `rollingRestart` restart the pods. RollingUpdate stops a pod even if another one is down.
 updateStrategy: OnDelete
@@ -162,6 +198,8 @@ updateStrategy: OnDelete
 readyAfterSeconds: 30
 # `false` allows several nodes on one host, for development.
 requireSeparateHosts: true
+# Of the nodes' pods, in addition to `requireSeparateHosts`.
+affinity: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

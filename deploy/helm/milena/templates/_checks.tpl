@@ -2,6 +2,7 @@
 {{- define "milena.checkValues" -}}
 {{- $values := .Values -}}
 {{- $replicas := int $values.replicas -}}
+{{- $protocols := include "milena.protocols" . | fromJson -}}
 {{- if lt $replicas (int $values.controllers) -}}
   {{- fail (printf "replicas (%d) must be at least controllers (%d); for one or two nodes, also set controllers=1" $replicas (int $values.controllers)) -}}
 {{- end -}}
@@ -18,7 +19,7 @@
   {{- fail "remove broker.rack from config: rack.enabled sets it for each pod" -}}
 {{- end -}}
 {{- with $values.external }}{{ if .enabled -}}
-  {{- if not $values.protocols.external }}{{ fail "external.enabled needs protocols.external, such as SASL_SSL" }}{{ end -}}
+  {{- if not $protocols.external }}{{ fail "external.enabled needs protocols.external, such as SASL_SSL" }}{{ end -}}
   {{- if and .host .hosts }}{{ fail "set only one of external.host and external.hosts" }}{{ end -}}
   {{- if and .hosts (lt (len .hosts) $replicas) }}{{ fail (printf "external.hosts needs %d hosts, one for each broker" $replicas) }}{{ end -}}
   {{- if and (ne .type "NodePort") (not .hosts) (not (contains "{id}" .host)) (or (gt $replicas 1) (not .host)) -}}
@@ -31,15 +32,24 @@
 {{- with $values.certificate }}{{ if .enabled -}}
   {{- if not (.issuerRef).name }}{{ fail "certificate.enabled needs certificate.issuerRef.name" }}{{ end -}}
 {{- end }}{{ end -}}
-{{- with $values.rollingRestart }}{{ if .enabled -}}
-  {{- if ne $values.updateStrategy "OnDelete" }}{{ fail "rollingRestart.enabled needs updateStrategy=OnDelete" }}{{ end -}}
-  {{- if and (ne $values.protocols.client "PLAINTEXT") (not .clientSecret) -}}
-    {{- fail (printf "rollingRestart needs rollingRestart.clientSecret to connect with %s" $values.protocols.client) -}}
+{{- if ($values.rollingRestart).enabled }}{{ with include "milena.restartObstacle" . }}{{ fail . }}{{ end }}{{ end -}}
+{{- if and (($values.external).bootstrap).enabled (not $values.external.enabled) -}}
+  {{- fail "external.bootstrap.enabled needs external.enabled" -}}
+{{- end -}}
+{{- if ($values.security).enabled -}}
+  {{- range $listener, $protocol := dict "client" "SASL_SSL" "internal" "SSL" "external" "SASL_SSL" -}}
+    {{- if ne (get $protocols $listener) $protocol }}{{ fail (printf "remove protocols.%s: security.enabled sets it to %s" $listener $protocol) }}{{ end -}}
   {{- end -}}
-  {{- if and (lt (int $values.controllers) 3) (not .allowDowntime) -}}
-    {{- fail "a quorum of one voter is unavailable while it restarts; set rollingRestart.allowDowntime=true" -}}
+  {{- if not (contains "SCRAM-SHA-512" (get $values.config "sasl.enabled.mechanisms" | default "SCRAM-SHA-512")) -}}
+    {{- fail "add SCRAM-SHA-512 to sasl.enabled.mechanisms: the administrator logs in with it" -}}
   {{- end -}}
-{{- end }}{{ end -}}
+  {{- range list "ssl.keystore.location" "ssl.truststore.location" "ssl.principal.mapping.rules" -}}
+    {{- if hasKey $values.config . }}{{ fail (printf "remove %s from config, or give it a listener's prefix: the nodes recognize each other by the chart's certificate" .) }}{{ end -}}
+  {{- end -}}
+  {{- with $values.external }}{{ if and .enabled (not .host) (not .hosts) -}}
+    {{- fail "set external.host or external.hosts: the certificate cannot name the addresses of the pods' hosts" -}}
+  {{- end }}{{ end -}}
+{{- end -}}
 {{- end }}
 
 {{/* The last value of an option in a properties file. Takes the name and the text. */}}
@@ -78,6 +88,11 @@
 {{- if and $clusterId (ne $clusterId (include "milena.clusterId" .)) -}}
   {{- fail (printf "the cluster ID cannot change; set clusterId=%s" $clusterId) -}}
 {{- end -}}
+{{- if $config -}}
+  {{- $wasSecured := dig "metadata" "annotations" "milena/security" "" $config -}}
+  {{- if and (.Values.security).enabled (not $wasSecured) }}{{ fail (include "milena.securityRefusal" .) }}{{ end -}}
+  {{- if and $wasSecured (not (.Values.security).enabled) }}{{ fail "this upgrade would turn security off; set security.enabled=true" }}{{ end -}}
+{{- end -}}
 {{- with dig "data" "server.properties" "" $config -}}
   {{- $voters := include "milena.option" (list "controller.quorum.voters" .) -}}
   {{- if and $voters (ne $voters (include "milena.option" (list "controller.quorum.voters" (include "milena.properties" $)))) -}}
@@ -98,6 +113,10 @@
 {{- end -}}
 
 {{- with $live -}}
+  {{- $annotations := dig "metadata" "annotations" dict (first .spec.volumeClaimTemplates) -}}
+  {{- if ne (toJson $annotations) (toJson ($.Values.storage.annotations | default dict)) -}}
+    {{- fail (printf "Kubernetes cannot change storage.annotations of a StatefulSet. Annotate each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $name) -}}
+  {{- end -}}
   {{- $size := dig "metadata" "annotations" "milena/storage-size" "" . -}}
   {{- if and $size (ne $size (toString $.Values.storage.size)) -}}
     {{- fail (printf "Kubernetes cannot change a StatefulSet's volume size from %s. Resize each PersistentVolumeClaim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" $size $name) -}}

@@ -30,7 +30,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- end }}
 
 {{- define "milena.metricsScheme" -}}
-{{ if contains "SSL" (get .Values.config "milena.metrics.security.protocol" | toString) }}https{{ else }}http{{ end }}
+{{ if contains "SSL" (get (include "milena.securityOptions" . | fromJson) "milena.metrics.security.protocol" | toString) }}https{{ else }}http{{ end }}
 {{- end }}
 
 {{/* The fields that all containers share. */}}
@@ -81,7 +81,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- if (.Values.registry).enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
 {{- if (.Values.httpProxy).enabled }}{{ $defaults = set $defaults "http.proxy.listener" ":8082" }}{{ end -}}
 {{- if (.Values.rack).enabled }}{{ $defaults = set $defaults "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" }}{{ end -}}
-{{- $protocols := .Values.protocols -}}
+{{- $protocols := include "milena.protocols" . | fromJson -}}
 log.dirs=/var/lib/milena/data
 metrics.listener=:9404
 controller.listener.names=CONTROLLER
@@ -89,7 +89,7 @@ inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:{{ $protocols.client }},INTERNAL:{{ $protocols.internal }},CONTROLLER:{{ $protocols.internal }}
 {{- if (.Values.external).enabled }},EXTERNAL:{{ $protocols.external }}{{ end }}
 controller.quorum.voters={{ include "milena.voters" . }}
-{{- include "milena.lines" (mergeOverwrite $defaults .Values.config) }}
+{{- include "milena.lines" (mergeOverwrite $defaults (include "milena.securityOptions" . | fromJson) (omit .Values.config (ternary "super.users" "" (not (not (.Values.security).enabled))))) }}
 {{- end }}
 
 {{/*
@@ -121,8 +121,68 @@ if [ -e /run/milena/rack ]; then
     MILENA_BROKER_RACK=$(cat /run/milena/rack)
     export MILENA_BROKER_RACK
 fi
+{{- if include "milena.servesHttp" . }}
+rm -f /dev/shm/readiness
+{{- end }}
+{{- if (.Values.security).enabled }}
+admin="SCRAM-SHA-512=[name=admin,password=$(cat /etc/milena-admin/password)]"
+registry="SCRAM-SHA-512=[name=milena-registry,password=$(cat /etc/milena-registry/password)]"
+export STORAGE_FORMAT_ARGS="${STORAGE_FORMAT_ARGS:-} --add-scram=$admin --add-scram=$registry"
+{{- if (.Values.registry).enabled }}
+export MILENA_REGISTRY_CLIENT_SASL_PASSWORD="$(cat /etc/milena-registry/password)"
+export REGISTRY_URL=https://localhost:8081
+{{- end }}
+/bin/sh -u /etc/milena/logins &
+{{- end }}
 exec milena-entrypoint server /etc/milena/server.properties
 {{- end }}
+
+{{/* Not empty if the bootstrap Service has ports for HTTP. */}}
+{{- define "milena.servesHttp" -}}
+{{- if or (.Values.registry).enabled (.Values.httpProxy).enabled }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Not empty if this chart installed the cluster, so that the restart Job is on by default. `helm template` and Argo CD cannot tell a new
+installation from an old one, and there `lookup` does not even return an empty list.
+*/}}
+{{- define "milena.restartsByDefault" -}}
+{{- $config := lookup "v1" "ConfigMap" .Release.Namespace (include "milena.name" .) -}}
+{{- $isNew := and .Release.IsInstall (not $config) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
+{{- if or $isNew (.Values.security).enabled (dig "metadata" "annotations" "milena/restarts-by-default" "" $config) }}true{{ end -}}
+{{- end -}}
+
+{{/* Why the restart Job cannot run, if that is so. */}}
+{{- define "milena.restartObstacle" -}}
+{{- $protocol := (include "milena.protocols" . | fromJson).client -}}
+{{- $restart := .Values.rollingRestart | default dict -}}
+{{- if ne .Values.updateStrategy "OnDelete" -}}
+rollingRestart.enabled needs updateStrategy=OnDelete
+{{- else if and (ne $protocol "PLAINTEXT") (not (include "milena.clientSecret" (list . $restart))) -}}
+rollingRestart needs rollingRestart.clientSecret to connect with {{ $protocol }}
+{{- else if and (lt (int .Values.controllers) 3) (not $restart.allowDowntime) -}}
+a quorum of one voter is unavailable while it restarts; set rollingRestart.allowDowntime=true
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the release has the restart Job. */}}
+{{- define "milena.restarts" -}}
+{{- $restart := .Values.rollingRestart | default dict -}}
+{{- $mayBeDenied := and (get .Values.config "authorizer.class.name") (not (include "milena.clientSecret" (list . $restart))) -}}
+{{- if kindIs "bool" $restart.enabled -}}
+  {{- if $restart.enabled }}true{{ end -}}
+{{- else if not (or $mayBeDenied (include "milena.restartObstacle" .)) -}}
+  {{- include "milena.restartsByDefault" . -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The retries of a Job whose script exits with 3 when another attempt cannot help. */}}
+{{- define "milena.retries" -}}
+backoffLimit: 2
+podFailurePolicy:
+  rules:
+    - { action: FailJob, onExitCodes: { operator: In, values: [3] } }
+{{- end -}}
 
 {{/* Not empty if the nodes have their own service account. */}}
 {{- define "milena.hasServiceAccount" -}}

@@ -7,9 +7,27 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- $name := printf "%s-console" (include "milena.name" .) }}
 {{- $qualified := printf "%s.%s" $name .Release.Namespace }}
 {{- $hosts := concat (list $name $qualified (print $qualified ".svc") (print $qualified ".svc." .Values.clusterDomain)) .Values.console.allowedHosts }}
-{{- $defaults := dict "bootstrap.servers" (include "milena.bootstrapServers" .) "security.protocol" .Values.protocols.client "console.allowed.hosts" (join "," $hosts) }}
+{{- $protocol := (include "milena.protocols" . | fromJson).client }}
+{{- $defaults := dict "bootstrap.servers" (include "milena.bootstrapServers" .) "security.protocol" $protocol "console.allowed.hosts" (join "," $hosts) }}
+{{- $own := print " " (keys .Values.console.config | join " ") }}
+{{- /* Stores in `config` replace the chart's certificate. */}}
+{{- $hasOwnStores := or (hasKey .Values.config "ssl.keystore.location") (hasKey .Values.config "ssl.truststore.location") }}
+{{- $hasCa := and (include "milena.hasCertificate" .) (not $hasOwnStores) }}
+{{- if and $hasCa (contains "SSL" $protocol) (not (contains " ssl.truststore." $own)) (not (contains " ssl.ca." $own)) }}
+{{- $defaults = merge $defaults (dict "ssl.truststore.type" "PEM" "ssl.truststore.location" "/etc/milena-ca/ca.crt") }}
+{{- end }}
+{{- if (.Values.security).enabled }}
+{{- $defaults = set $defaults "sasl.mechanism" "SCRAM-SHA-512" }}
+{{- if not (contains " console.ssl.keystore." $own) }}
+{{- $defaults = merge $defaults (dict "console.ssl.keystore.type" "PEM" "console.ssl.keystore.location" "/etc/milena-tls/tls-combined.pem") }}
+{{- end }}
+{{- end }}
 {{- if (.Values.registry).enabled }}
-{{- $scheme := ternary "https" "http" (contains " registry.ssl." (print " " (keys .Values.config | join " "))) }}
+{{- $scheme := include "milena.scheme" (list . "registry") }}
+{{- $registryStore := get (include "milena.securityOptions" . | fromJson) "registry.ssl.keystore.location" | toString }}
+{{- if and $hasCa (hasPrefix "/etc/milena-tls/" $registryStore) (not (contains " console.registry.ssl." $own)) }}
+{{- $defaults = merge $defaults (dict "console.registry.ssl.truststore.type" "PEM" "console.registry.ssl.truststore.location" "/etc/milena-ca/ca.crt") }}
+{{- end }}
 {{- $defaults = set $defaults "console.registry.url" (printf "%s://%s:8081" $scheme (include "milena.name" .)) }}
 {{- end }}
 {{- $properties := include "milena.lines" (mergeOverwrite $defaults .Values.console.config) | trim }}
@@ -51,10 +69,19 @@ spec:
           resources: {{ toJson .Values.console.resources }}
           volumeMounts:
             - { name: config, mountPath: /etc/milena, readOnly: true }
+            {{- include "milena.caMount" . | indent 12 }}
+            {{- if (.Values.security).enabled }}
+            - { name: milena-certificate, mountPath: /etc/milena-tls, readOnly: true }
+            {{- end }}
             {{- with .Values.console.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
+        {{- include "milena.caVolume" . | indent 8 }}
+        {{- if (.Values.security).enabled }}
+        - name: milena-certificate
+          secret: { secretName: {{ $name }}-tls }
+        {{- end }}
         {{- with .Values.console.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 ---
 apiVersion: v1

@@ -3,10 +3,12 @@ app.kubernetes.io/name: milena-restart
 app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- end }}
 
-{{- if (.Values.rollingRestart).enabled }}
+{{- if include "milena.restarts" . }}
 {{- $nodes := include "milena.name" . }}
 {{- $name := printf "%s-restart" $nodes }}
 {{- $restart := .Values.rollingRestart }}
+{{- $client := include "milena.clientSecret" (list . $restart) }}
+{{- $topicsClient := include "milena.clientSecret" (list . (.Values.topicsJob | default dict)) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -43,87 +45,81 @@ metadata:
   name: {{ $name }}
   labels: {{- include "milena.restart.labels" . | nindent 4 }}
 data:
-  api: |
+  pods: |
     {{- include "milena.api" . | nindent 4 }}
-    pod=/api/v1/namespaces/{{ .Release.Namespace }}/pods/{{ $nodes }}
+    {{- .Files.Get "scripts/pods.sh" | trim | nindent 4 }}
   delete-pod: |
-    . /etc/milena/api
-    api DELETE "$pod-$1" >/dev/null
+    {{- .Files.Get "scripts/delete-pod.sh" | trim | nindent 4 }}
   restart: |
-    . /etc/milena/api
-    # The revision is current only after Kubernetes has seen the upgrade.
-    revision=''
-    while [ -z "$revision" ]; do
-        sleep 1
-        nodes=$(api GET /apis/apps/v1/namespaces/{{ .Release.Namespace }}/statefulsets/{{ $nodes }})
-        revision=$(printf '%s' "$nodes" | jq --raw-output 'select(.status.observedGeneration == .metadata.generation) | .status.updateRevision')
-    done
-    # A pod that an earlier attempt replaced must be ready, or this attempt would spread a fault or report success without that pod.
-    deadline=$(($(date +%s) + {{ int $restart.timeoutSeconds }}))
-    while :; do
-        outdated='' unready=''
-        for id in $(seq 0 {{ sub (int .Values.replicas) 1 }}); do
-            state=$(api GET "$pod-$id" |
-                jq --raw-output '"\(.metadata.labels["controller-revision-hash"]) \(any(.status.conditions[]?; .type == "Ready" and .status == "True"))"')
-            case $state in
-                "$revision true") ;;
-                # A missing pod is being created.
-                "$revision false" | '') unready="$unready {{ $nodes }}-$id" ;;
-                *) outdated=$outdated,$id ;;
-            esac
-        done
-        [ -n "$unready" ] || break
-        if [ "$(date +%s)" -ge "$deadline" ]; then
-            echo "These pods are up to date but not ready:$unready. Read their logs and events, fix the cause, and upgrade again." >&2
-            exit 1
-        fi
-        sleep 2
-    done
-    if [ -z "$outdated" ]; then
-        echo "All pods are up to date."
-        exit
-    fi
-    exec milena cluster rolling-restart --bootstrap-server {{ include "milena.bootstrapServers" . }} --nodes "${outdated#,}" \
-        --timeout {{ int $restart.timeoutSeconds }} --state /dev/shm/restart.json
-        {{- if $restart.allowDowntime }} --allow-downtime{{ end }}
-        {{- if $restart.allowSecurityChange }} --allow-security-change{{ end }}
-        {{- if $restart.clientSecret }} --command-config /etc/milena-client/client.properties{{ end }} -- /bin/sh -eu /etc/milena/delete-pod '{id}'
+    {{- .Files.Get "scripts/restart.sh" | trim | nindent 4 }}
+{{- range $suffix, $hook := dict "restart" "post-upgrade" "rollback" "post-rollback" }}
+{{- /* A rollback does not change topics. */}}
+{{- $appliesTopics := and (eq $hook "post-upgrade") (include "milena.topics.file" $) }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}
-  labels: {{- include "milena.restart.labels" . | nindent 4 }}
+  name: {{ $nodes }}-{{ $suffix }}
+  labels:
+    {{- include "milena.restart.labels" $ | nindent 4 }}
+    milena/hook: {{ $hook }}
   annotations:
-    helm.sh/hook: post-upgrade,post-rollback
-    # The Job stays until the next upgrade, for its log.
+    helm.sh/hook: {{ $hook }}
+    # The Job stays until its next run, for its log.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   # Another attempt skips the pods that are up to date, and stops no pod while the cluster cannot spare it.
-  backoffLimit: 2
+  {{- include "milena.retries" $ | nindent 2 }}
   template:
     metadata:
-      labels: {{- include "milena.restart.labels" . | nindent 8 }}
+      labels: {{- include "milena.restart.labels" $ | nindent 8 }}
     spec:
-      {{- include "milena.pod" . | nindent 6 }}
+      {{- include "milena.pod" $ | nindent 6 }}
       serviceAccountName: {{ $name }}
       restartPolicy: Never
       containers:
         - name: restart
-          {{- include "milena.container" . | nindent 10 }}
+          {{- include "milena.container" $ | nindent 10 }}
           command: [/bin/sh, -eu, /etc/milena/restart]
+          env:
+            - { name: NAME, value: {{ quote $nodes }} }
+            - { name: NAMESPACE, value: {{ quote $.Release.Namespace }} }
+            - { name: REPLICAS, value: {{ int $.Values.replicas | quote }} }
+            - { name: TIMEOUT, value: {{ $restart.timeoutSeconds | default 600 | int | quote }} }
+            - { name: KEEP_ENDPOINT, value: {{ include "milena.servesHttp" $ | quote }} }
+            - { name: TOPICS_CLIENT, value: /etc/milena-topics-client }
+            - name: CONNECTION
+              value: --bootstrap-server {{ include "milena.bootstrapServers" $ }}{{ if $client }} --command-config /etc/milena-client/client.properties{{ end }}
+            - name: ACCEPTED
+              value: "{{ if $restart.allowDowntime }}--allow-downtime{{ end }}{{ if $restart.allowSecurityChange }} --allow-security-change{{ end }}"
           resources:
             requests: { cpu: 50m, memory: 64Mi }
           volumeMounts:
             - { name: scripts, mountPath: /etc/milena, readOnly: true }
-            {{- if $restart.clientSecret }}
+            {{- include "milena.caMount" $ | indent 12 }}
+            {{- if $client }}
             - { name: client, mountPath: /etc/milena-client, readOnly: true }
+            {{- end }}
+            {{- if $appliesTopics }}
+            {{- include "milena.topics.mounts" $ | nindent 12 }}
+            {{- if $topicsClient }}
+            - { name: topics-client, mountPath: /etc/milena-topics-client, readOnly: true }
+            {{- end }}
             {{- end }}
       volumes:
         - name: scripts
           configMap: { name: {{ $name }} }
-        {{- with $restart.clientSecret }}
+        {{- include "milena.caVolume" $ | indent 8 }}
+        {{- with $client }}
         - name: client
           secret: { secretName: {{ quote . }} }
         {{- end }}
+        {{- if $appliesTopics }}
+        {{- include "milena.topics.volumes" $ | nindent 8 }}
+        {{- with $topicsClient }}
+        - name: topics-client
+          secret: { secretName: {{ quote . }} }
+        {{- end }}
+        {{- end }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,9 @@
 {{- if (.Values.serviceMonitor).enabled }}
+{{- $endpoint := dict "port" "metrics" "scheme" (include "milena.metricsScheme" .) }}
+{{- if and (.Values.security).enabled (eq $endpoint.scheme "https") }}
+{{- $ca := dict "secret" (dict "name" (print (include "milena.name" .) "-tls") "key" "ca.crt") }}
+{{- $endpoint = set $endpoint "tlsConfig" (dict "ca" $ca "serverName" (include "milena.domain" .)) }}
+{{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
@@ -10,5 +15,5 @@ spec:
       {{- include "milena.labels" . | nindent 6 }}
       app.kubernetes.io/component: nodes
   endpoints:
-    - {{ merge (dict) .Values.serviceMonitor.endpoint (dict "port" "metrics" "scheme" (include "milena.metricsScheme" .)) | toJson }}
+    - {{ merge (dict) .Values.serviceMonitor.endpoint $endpoint | toJson }}
 {{- end }}

@@ -7,6 +7,9 @@ metadata:
   labels:
     {{- include "milena.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes
+  {{- with (.Values.service).nodesAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -17,14 +20,20 @@ spec:
     - { name: internal, port: 9094 }
     - { name: metrics, port: 9404 }
 ---
-# The clients' bootstrap address. It omits unready pods, which may be on a lost host. Without a controller all are unready, and
-# only the headless service reaches them.
+# The clients' bootstrap address. All pods may be unready while they serve, as with full disks, and Kafka clients retry a pod that
+# does not respond. HTTP clients do not, so with their ports the Service follows the probe in scripts/ready.sh instead.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "milena.labels" . | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
+  {{- if not (include "milena.servesHttp" .) }}
+  publishNotReadyAddresses: true
+  {{- end }}
   selector: {{- include "milena.labels" . | nindent 4 }}
   ports:
     - { name: client, port: 9092 }
@@ -36,6 +45,29 @@ spec:
     {{- end }}
 {{- $external := .Values.external }}
 {{- if ($external).enabled }}
+{{- with $external.bootstrap }}{{ if .enabled }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-external
+  labels: {{- include "milena.labels" $ | nindent 4 }}
+  annotations: {{ toJson (.annotations | default dict) }}
+spec:
+  type: {{ $external.type }}
+  publishNotReadyAddresses: true
+  {{- with $external.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector: {{- include "milena.labels" $ | nindent 4 }}
+  ports:
+    - name: external
+      port: {{ int $external.port }}
+      targetPort: 9095
+      {{- if eq $external.type "NodePort" }}
+      nodePort: {{ .nodePort | default (sub (int $external.firstNodePort) 1) | int }}
+      {{- end }}
+{{- end }}{{ end }}
 {{- range $id := until (int .Values.replicas) }}
 ---
 apiVersion: v1

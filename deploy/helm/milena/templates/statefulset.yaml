@@ -34,13 +34,15 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ quote . }}
       {{- end }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
       {{- if .Values.requireSeparateHosts }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "milena.labels" . | nindent 18 }}
+      {{- $anti := $affinity.podAntiAffinity | default dict }}
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "milena.labels" . | fromYaml)) }}
+      {{- $terms := prepend ($anti.requiredDuringSchedulingIgnoredDuringExecution | default list) $term }}
+      {{- $affinity = set $affinity "podAntiAffinity" (set $anti "requiredDuringSchedulingIgnoredDuringExecution" $terms) }}
+      {{- end }}
+      {{- with $affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       {{- if include "milena.hasServiceAccount" . }}
       serviceAccountName: {{ $name }}
@@ -68,7 +70,10 @@ spec:
                   - {{ $name }}-{{ . }}
                   {{- end }}
         {{- end }}
+      {{- end }}
+      {{- if or (.Values.rack).enabled .Values.initContainers }}
       initContainers:
+        {{- if (.Values.rack).enabled }}
         # Only this container has the service account's token.
         - name: rack
           {{- include "milena.container" . | nindent 10 }}
@@ -89,6 +94,8 @@ spec:
           volumeMounts:
             - { name: rack, mountPath: /run/milena }
             - { name: api-access, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+        {{- end }}
+        {{- with .Values.initContainers }}{{ toYaml . | nindent 8 }}{{ end }}
       {{- end }}
       containers:
         - name: milena
@@ -105,16 +112,19 @@ spec:
               value: {{ $name }}-$(MILENA_NODE_ID).{{ include "milena.domain" . }}
             {{- if and (.Values.httpProxy).enabled (not (hasKey .Values.config "http.proxy.advertised.url")) }}
             - name: MILENA_HTTP_PROXY_ADVERTISED_URL
-              value: {{ ternary "https" "http" (contains " http.proxy.ssl." (print " " (keys .Values.config | join " "))) }}://$(POD_HOST):8082
+              value: {{ include "milena.scheme" (list . "http.proxy") }}://$(POD_HOST):8082
             {{- end }}
             {{- /* Not in the ConfigMap, which outdated pods read too, although they lack the volume. */}}
-            {{- if (.Values.certificate).enabled }}
+            {{- if include "milena.hasCertificate" . }}
             {{- range $store, $file := dict "keystore" "tls-combined.pem" "truststore" "ca.crt" }}
             {{- if not (hasKey $.Values.config (printf "ssl.%s.location" $store)) }}
             - { name: MILENA_SSL_{{ upper $store }}_TYPE, value: PEM }
             - { name: MILENA_SSL_{{ upper $store }}_LOCATION, value: /etc/milena-tls/{{ $file }} }
             {{- end }}
             {{- end }}
+            {{- end }}
+            {{- if (.Values.security).enabled }}
+            - { name: MILENA_COMMAND_CONFIG, value: /dev/shm/client.properties }
             {{- end }}
             - name: HOST_IP
               valueFrom:
@@ -138,11 +148,30 @@ spec:
             - { name: http-proxy, containerPort: 8082 }
             {{- end }}
             - { name: metrics, containerPort: 9404 }
+          {{- if include "milena.servesHttp" . }}
+          readinessProbe:
+            exec:
+              {{- /* Not in the ConfigMap, which a rollback replaces under running pods. */}}
+              command:
+                - /bin/sh
+                - -uc
+                - |
+                  NAME={{ $name }} PEERS={{ min 3 (int .Values.replicas) }} THRESHOLD={{ add1 (div (int .Values.readyAfterSeconds) 5) }}
+                  SERVICE={{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }} SCHEME={{ include "milena.metricsScheme" . }}
+                  {{- regexReplaceAll "(?m)^ *#.*\n" (.Files.Get "scripts/ready.sh") "" | trim | nindent 18 }}
+            periodSeconds: 5
+            timeoutSeconds: 10
+            failureThreshold: 1
+          lifecycle:
+            # The node keeps serving until every host has removed it from the Service.
+            preStop: { exec: { command: [sleep, "5"] } }
+          {{- else }}
           readinessProbe:
             httpGet: { path: /ready, port: metrics, scheme: {{ include "milena.metricsScheme" . | upper }} }
             periodSeconds: 5
             # Not minReadySeconds, which disruption budgets and the Parallel policy ignore.
             successThreshold: {{ add1 (div (int .Values.readyAfterSeconds) 5) }}
+          {{- end }}
           # Not /health, which returns 503 during log recovery and while the node waits for a quorum.
           livenessProbe:
             tcpSocket: { port: metrics }
@@ -154,10 +183,16 @@ spec:
             {{- if (.Values.rack).enabled }}
             - { name: rack, mountPath: /run/milena, readOnly: true }
             {{- end }}
-            {{- if (.Values.certificate).enabled }}
+            {{- if include "milena.hasCertificate" . }}
             - { name: certificate, mountPath: /etc/milena-tls, readOnly: true }
             {{- end }}
+            {{- if (.Values.security).enabled }}
+            {{- include "milena.caMount" . | trim | nindent 12 }}
+            - { name: milena-admin, mountPath: /etc/milena-admin, readOnly: true }
+            - { name: milena-registry, mountPath: /etc/milena-registry, readOnly: true }
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- with .Values.sidecars }}{{ toYaml . | nindent 8 }}{{ end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
@@ -170,14 +205,24 @@ spec:
               - serviceAccountToken: { path: token, expirationSeconds: 600 }
               - configMap: { name: kube-root-ca.crt }
         {{- end }}
-        {{- if (.Values.certificate).enabled }}
+        {{- if include "milena.hasCertificate" . }}
         - name: certificate
           secret: { secretName: {{ $name }}-tls }
+        {{- end }}
+        {{- if (.Values.security).enabled }}
+        {{- include "milena.caVolume" . | trim | nindent 8 }}
+        - name: milena-admin
+          secret: { secretName: {{ $name }}-admin }
+        - name: milena-registry
+          secret: { secretName: {{ $name }}-registry }
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data
+        {{- with .Values.storage.annotations }}
+        annotations: {{ toJson . }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}

@@ -3,16 +3,42 @@ app.kubernetes.io/name: milena-topics
 app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- end }}
 
+{{/* The file for `milena apply`, or nothing. */}}
+{{- define "milena.topics.file" -}}
 {{- $file := dict }}
 {{- range $key, $value := dict "topics" .Values.topics "users" .Values.users "user_groups" .Values.userGroups "prune" .Values.prune }}
 {{- if $value }}{{ $file = set $file $key $value }}{{ end }}
 {{- end }}
-{{- if $file }}
+{{- with $file }}{{ toPrettyJson . }}{{ end }}
+{{- end }}
+
+{{/* The restart Job has these too, because it applies the file if it fails. */}}
+{{- define "milena.topics.mounts" -}}
+- { name: topics, mountPath: /etc/milena-topics, readOnly: true }
+{{- range $index, $secret := (.Values.topicsJob).passwordSecrets }}
+- { name: passwords-{{ $index }}, mountPath: {{ printf "/etc/milena-passwords/%s" $secret | quote }}, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{- define "milena.topics.volumes" -}}
+- name: topics
+  configMap: { name: {{ include "milena.name" . }}-topics }
+{{- range $index, $secret := (.Values.topicsJob).passwordSecrets }}
+- name: passwords-{{ $index }}
+  secret: { secretName: {{ quote $secret }} }
+{{- end }}
+{{- end }}
+
+{{- if include "milena.topics.file" . }}
 {{- $name := printf "%s-topics" (include "milena.name" .) }}
 {{- $job := .Values.topicsJob | default dict }}
-{{- if and (ne .Values.protocols.client "PLAINTEXT") (not $job.clientSecret) }}
-{{- fail (printf "topics and users need topicsJob.clientSecret to connect with %s" .Values.protocols.client) }}
+{{- $client := include "milena.clientSecret" (list . $job) }}
+{{- $protocol := (include "milena.protocols" . | fromJson).client }}
+{{- if and (ne $protocol "PLAINTEXT") (not $client) }}
+{{- fail (printf "topics and users need topicsJob.clientSecret to connect with %s" $protocol) }}
 {{- end }}
+{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "milena.name" .) }}
+{{- $addsBrokers := gt (int .Values.replicas) (dig "spec" "replicas" 0 $live | int) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -20,16 +46,19 @@ metadata:
   labels: {{- include "milena.topics.labels" . | nindent 4 }}
 data:
   topics.json: |
-    {{- $file | toPrettyJson | nindent 4 }}
+    {{- include "milena.topics.file" . | nindent 4 }}
   apply: |
     set -- --bootstrap-server {{ include "milena.bootstrapServers" . }}
-        {{- if $job.clientSecret }} --command-config /etc/milena-client/client.properties{{ end }}
+        {{- if $client }} --command-config "${TOPICS_CLIENT:-/etc/milena-client}/client.properties"{{ end }}
     # Replicas are placed only on brokers that have started. After the deadline, `apply` reports what is wrong.
-    deadline=$(($(date +%s) + 240))
-    while [ "$(milena api-versions "$@" | grep -c '(id: ')" -lt {{ int .Values.replicas }} ] && [ "$(date +%s)" -lt "$deadline" ]; do
+    began=$(date +%s)
+    while :; do
+        brokers=$(milena api-versions "$@" 2>/dev/null | grep -c '(id: ') || :
+        if [ "$brokers" = 0 ]; then limit=240; else limit={{ ternary 240 20 $addsBrokers }}; fi
+        [ "$brokers" -lt {{ int .Values.replicas }} ] && [ $(($(date +%s) - began)) -lt "${PATIENCE:-$limit}" ] || break
         sleep 2
     done
-    exec milena apply /etc/milena/topics.json "$@"{{ if $job.confirm }} --yes{{ end }}
+    exec milena apply /etc/milena-topics/topics.json "$@"{{ if $job.confirm }} --yes{{ end }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -53,26 +82,20 @@ spec:
       containers:
         - name: topics
           {{- include "milena.container" . | nindent 10 }}
-          command: [/bin/sh, -eu, /etc/milena/apply]
+          command: [/bin/sh, -eu, /etc/milena-topics/apply]
           resources:
             requests: { cpu: 50m, memory: 64Mi }
           volumeMounts:
-            - { name: topics, mountPath: /etc/milena, readOnly: true }
-            {{- if $job.clientSecret }}
+            {{- include "milena.topics.mounts" . | nindent 12 }}
+            {{- include "milena.caMount" . | indent 12 }}
+            {{- if $client }}
             - { name: client, mountPath: /etc/milena-client, readOnly: true }
             {{- end }}
-            {{- range $index, $secret := $job.passwordSecrets }}
-            - { name: passwords-{{ $index }}, mountPath: {{ printf "/etc/milena-passwords/%s" $secret | quote }}, readOnly: true }
-            {{- end }}
       volumes:
-        - name: topics
-          configMap: { name: {{ $name }} }
-        {{- with $job.clientSecret }}
+        {{- include "milena.topics.volumes" . | nindent 8 }}
+        {{- include "milena.caVolume" . | indent 8 }}
+        {{- with $client }}
         - name: client
           secret: { secretName: {{ quote . }} }
-        {{- end }}
-        {{- range $index, $secret := $job.passwordSecrets }}
-        - name: passwords-{{ $index }}
-          secret: { secretName: {{ quote $secret }} }
         {{- end }}
 {{- end }}

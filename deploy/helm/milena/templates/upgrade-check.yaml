@@ -18,6 +18,7 @@ annotations:
 {{- $_ = set $wanted "directories" (include "milena.option" (list "log.dirs" $properties) | nospace | splitList ",") }}
 {{- $_ = set $wanted "replicas" (int .Values.replicas) }}
 {{- $_ = set $wanted "decommissioned" (.Values.decommissioned | default list) }}
+{{- $_ = set $wanted "secured" (.Values.security).enabled }}
 {{- $_ = set $wanted "size" (toString .Values.storage.size) }}
 apiVersion: v1
 kind: ServiceAccount

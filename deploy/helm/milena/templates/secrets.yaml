@@ -1,0 +1,79 @@
+{{/* A Job creates the Secrets, because a template cannot look up the existing ones under Argo CD, and would replace them. */}}
+{{- define "milena.secrets.labels" -}}
+app.kubernetes.io/name: milena-secrets
+app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
+{{- end }}
+
+{{- define "milena.secrets.metadata" -}}
+name: {{ include "milena.name" . }}-secrets
+labels: {{- include "milena.secrets.labels" . | nindent 2 }}
+annotations:
+  helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- end }}
+
+{{/* Hosts in the form of OpenSSL's subjectAltName. */}}
+{{- define "milena.secrets.hosts" -}}
+{{- $names := include "milena.alternativeNames" . | fromJson -}}
+DNS:{{ join ",DNS:" $names.dnsNames }}{{ range $names.ipAddresses }},IP:{{ . }}{{ end }}
+{{- end }}
+
+{{- if (.Values.security).enabled }}
+{{- $nodes := include "milena.name" . }}
+{{- $generates := not (include "milena.hasIssuer" .) }}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
+rules:
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $nodes }}], verbs: [list] }
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ $nodes }}-admin, {{ $nodes }}-registry, {{ $nodes }}-ca, {{ $nodes }}-tls, {{ $nodes }}-console-tls]
+    verbs: [list]
+  # Kubernetes cannot limit this verb to names.
+  - { apiGroups: [""], resources: [secrets], verbs: [create] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $nodes }}-secrets }
+subjects:
+  - { kind: ServiceAccount, name: {{ $nodes }}-secrets, namespace: {{ quote .Release.Namespace }} }
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
+    helm.sh/hook-weight: "2"
+spec:
+  {{- include "milena.retries" . | nindent 2 }}
+  template:
+    metadata:
+      labels: {{- include "milena.secrets.labels" . | nindent 8 }}
+    spec:
+      {{- include "milena.pod" . | nindent 6 }}
+      serviceAccountName: {{ $nodes }}-secrets
+      restartPolicy: Never
+      containers:
+        - name: secrets
+          {{- include "milena.container" . | nindent 10 }}
+          command:
+            - /bin/sh
+            - -euc
+            - |
+              {{- include "milena.api" . | nindent 14 }}
+              {{- .Files.Get "scripts/secrets.sh" | trim | nindent 14 }}
+          env:
+            - { name: NAME, value: {{ quote $nodes }} }
+            - { name: NAMESPACE, value: {{ quote .Release.Namespace }} }
+            - { name: REFUSAL, value: {{ include "milena.securityRefusal" . | quote }} }
+            - name: NODE_HOSTS
+              value: "{{ if $generates }}{{ include "milena.secrets.hosts" (include "milena.nodeHosts" .) }}{{ end }}"
+            - name: CONSOLE_HOSTS
+              value: "{{ if and $generates (.Values.console).enabled }}{{ include "milena.secrets.hosts" (include "milena.consoleHosts" .) }}{{ end }}"
+          resources:
+            requests: { cpu: 50m, memory: 64Mi }
+{{- end }}

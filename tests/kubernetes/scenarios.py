@@ -1,0 +1,265 @@
+"""Runs the chart on the cluster of `cluster-up`, from inside its network. Arguments: how many scenarios run at once, and their names."""
+import base64
+import json
+import os
+import re
+import ssl
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from rig.cluster.launch import REPOSITORY
+from rig.cluster.support import check, wait_for
+from workload import Requests, Workload
+
+PAGE = (REPOSITORY / "docs/manual/kubernetes.md").read_text()
+PREVIOUS_CHART = "1b07caf9:deploy/helm/milena"
+NODES = "--selector app.kubernetes.io/name=milena"
+UPGRADE = "helm upgrade events deploy/helm/milena --values values.yaml"
+
+
+class Namespace:
+    """A namespace under the strictest pod security standard, and a shell whose commands use it."""
+
+    def __init__(self, name: str, directory: Path) -> None:
+        self.name = f"{name}-{os.getpid()}"
+        self.directory = directory
+        self.host = f"events.{self.name}.svc.cluster.local"
+        (directory / "deploy").symlink_to(REPOSITORY / "deploy")
+        self.environment = os.environ | {"KUBECONFIG": str(directory / "kubeconfig")}
+        self.run(f"""install -m 600 {os.environ["KUBECONFIG"]} kubeconfig
+            kubectl create namespace {self.name}
+            kubectl label namespace {self.name} pod-security.kubernetes.io/enforce=restricted
+            kubectl config set-context --current --namespace {self.name}""")
+
+    def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
+        command = ["bash", "-eo", "pipefail", "-c", script]
+        return subprocess.run(command, cwd=self.directory, env=self.environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+
+    def run(self, script: str) -> str:
+        result = self.attempt(script)
+        check(result.returncode == 0, f"{script}\nexited with {result.returncode}: {result.stdout}{result.stderr}")
+        return result.stdout
+
+    def run_page(self, words: str) -> None:
+        """Runs the manual's first block of commands that has the words. The image is already loaded."""
+        block = next(block for block in re.findall(r"^```sh\n(.*?)^```", PAGE, re.M | re.S) if words in block)
+        self.run(re.sub(r"(?m)^docker .*\n", "", block).replace("REGISTRY", "local"))
+
+    def fails(self, script: str, job: str, reason: str) -> None:
+        """The script must fail well before Helm's timeout, with the reason in the Job's log."""
+        began = time.monotonic()
+        check(self.attempt(script).returncode != 0, f"{script} succeeds")
+        seconds = time.monotonic() - began
+        log = self.run(f"kubectl logs job/events-{job}")
+        check(reason in log and seconds < 150, f"{script} failed after {seconds:.0f} s with: {log}")
+        print(f"ok refused in {seconds:.0f} s: {reason}", flush=True)
+
+    def add_values(self, *lines: str) -> None:
+        with (self.directory / "values.yaml").open("a") as values:
+            print(*lines, sep="\n", file=values)
+
+    def milena(self, words: str) -> str:
+        return self.run(f"kubectl exec events-0 -- milena {words}")
+
+    def pods(self) -> list[dict]:
+        return json.loads(self.run(f"kubectl get pods {NODES} --output json"))["items"]
+
+    def pod_ids(self) -> set[str]:
+        return {pod["metadata"]["uid"] for pod in self.pods()}
+
+    def count_ready(self) -> int:
+        running = [pod for pod in self.pods() if "deletionTimestamp" not in pod["metadata"]]
+        return sum(it["type"] == "Ready" and it["status"] == "True" for pod in running for it in pod["status"].get("conditions", []))
+
+    def await_ready(self) -> None:
+        wait_for("three ready pods", lambda: time.sleep(2) or self.count_ready() == 3, 300)
+
+    def default_partitions(self) -> set[str]:
+        described = [self.milena(f"configs --describe --entity-type brokers --entity-name {node} --all") for node in range(3)]
+        return {re.search(r"^ *num\.partitions=(\d+)", text, re.M)[1] for text in described}
+
+    def login(self) -> dict[str, str]:
+        self.run_page("> ca.crt")
+        return {
+            "bootstrap.servers": f"{self.host}:9092", "security.protocol": "SASL_SSL", "ssl.ca.location": str(self.directory / "ca.crt"),
+            "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "admin", "sasl.password": (self.directory / "password").read_text(),
+        }
+
+    def secrets(self) -> str:
+        return self.run("kubectl get secret events-admin events-tls events-ca --output 'jsonpath={.items[*].data}'")
+
+
+def secured(space: Namespace) -> None:
+    """The manual's installation, through a drain, a lost volume and a restart of all pods."""
+    space.run_page("docker build")
+    with Workload(space.login()) as workload:
+        workload.verify("the secured installation")
+        host = space.pods()[1]["spec"]["nodeName"]
+        space.run(f"kubectl drain {host} --ignore-daemonsets --pod-selector app.kubernetes.io/name=milena --timeout 5m")
+        workload.verify("a drain")
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "events-0"}})
+        second = space.attempt(f"echo '{eviction}' | kubectl create --raw /api/v1/namespaces/{space.name}/pods/events-0/eviction -f -")
+        check("disruption budget" in second.stderr, f"a second pod can be evicted: {second.stdout}{second.stderr}")
+        space.run(f"kubectl uncordon {host}")
+        space.await_ready()
+        space.run("kubectl delete pvc data-events-2 --wait=false; kubectl delete pod events-2")
+        space.await_ready()
+        workload.verify("a lost volume")
+        space.run(f"kubectl delete pod {NODES}")
+        workload.verify("a restart of all pods")
+
+
+def services(space: Namespace) -> None:
+    """A plain cluster is secured and gets the HTTP services. They keep responding through an upgrade and a rollback."""
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}", "registry: {enabled: true}")
+    space.add_values("httpProxy: {enabled: true}", "console: {enabled: true}")
+    space.run("helm install events deploy/helm/milena --values values.yaml")
+    space.run("echo plain | kubectl exec --stdin events-0 -- milena produce orders")
+    space.add_values("security: {enabled: true}")
+    check("helm uninstall events" in space.attempt(UPGRADE).stderr, "a running plain cluster is not refused")
+    rendered = "helm template events deploy/helm/milena --values values.yaml --show-only templates/secrets.yaml"
+    rendered += f" --namespace {space.name}"
+    space.run(f"{rendered} | kubectl create --filename -; kubectl wait --for=condition=Failed job/events-secrets --timeout 2m")
+    check("helm uninstall events" in space.run("kubectl logs job/events-secrets"), "the Job does not name the procedure")
+    space.run_page("helm uninstall")
+    space.await_ready()
+    check(space.milena("consume orders --to-end") == "plain\n", "the secured cluster lacks the plain one's record")
+    login, secrets = space.login(), space.secrets()
+    space.run("""echo '"long"' | kubectl exec --stdin events-0 -- milena schemas register prices-value /dev/stdin --type avro""")
+    curl = "curl --silent --cacert ca.crt --output /dev/null --write-out '%{http_code}'"
+    check(space.run(f"{curl} https://{space.host}:8081/subjects") == "401", "the registry has no login")
+    console = f"https://events-console.{space.name}.svc.cluster.local:8080"
+    credentials = json.dumps({"mechanism": "SCRAM-SHA-512", "user": "admin", "password": login["sasl.password"]})
+    status = space.run(f"{curl} --header 'Origin: {console}' --json '{credentials}' {console}/api/session")
+    check(status.startswith("2"), f"the console's login returns {status}")
+
+    tls = ssl.create_default_context(cafile=login["ssl.ca.location"])
+    authorization = "Basic " + base64.b64encode(f"admin:{login['sasl.password']}".encode()).decode()
+    urls = [f"https://{space.host}:8081/subjects", f"https://{space.host}:8082/topics"]
+    with Workload(login) as workload, Requests(urls, tls, authorization) as requests:
+        space.add_values("config: {num.partitions: 3}")
+        space.run_page(UPGRADE)
+        check(space.default_partitions() == {"3"}, "the upgrade has not restarted all pods")
+        workload.verify("an upgrade")
+        space.run("helm rollback events 1")
+        check(space.default_partitions() == {"1"}, "the rollback has not restarted all pods")
+        workload.verify("a rollback")
+    check(not requests.failures, f"{len(requests.failures)} of {requests.count} HTTP requests failed: {requests.failures[:8]}")
+    print(f"ok {requests.count} HTTP requests", flush=True)
+    check(space.secrets() == secrets, "a Secret has changed")
+
+
+def renewal(space: Namespace) -> None:
+    """The Secrets survive a reinstallation, and can be replaced in a running cluster."""
+    space.add_values("image: {repository: local/milena}", "security: {enabled: true}", "topics: {orders: {partitions: 6}}")
+    space.run("helm install events deploy/helm/milena --values values.yaml")
+    secrets = space.secrets()
+    space.run_page("helm uninstall")
+    check(space.secrets() == secrets, "a reinstallation has changed a Secret")
+    space.add_values("certificate: {dnsNames: [kafka.example.com]}")
+    space.fails(UPGRADE, "secrets", "lacks the name kafka.example.com")
+    pods = space.pod_ids()
+    space.run(f"kubectl delete secret events-tls events-admin; {UPGRADE}")
+    with Workload(space.login()) as workload:
+        workload.verify("a new password")
+        handshake = "openssl s_client -CAfile ca.crt -verify_return_error -verify_hostname kafka.example.com"
+        wait_for("the new certificate", lambda: time.sleep(2) or space.attempt(f"{handshake} {space.host}:9092").returncode == 0, 180)
+    check(space.pod_ids() == pods, "a pod has restarted")
+
+
+def previous(space: Namespace) -> None:
+    """An installation of 0.10.0 keeps its behaviour and its data, and can return to a revision without the Job."""
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
+    space.run(f"""mkdir previous; git -C {REPOSITORY} archive {PREVIOUS_CHART} | tar -x -C previous
+        helm install events ./previous --values values.yaml""")
+    space.await_ready()
+    identity = "kubectl get pvc --output 'jsonpath={.items[*].spec.volumeName}'; kubectl exec events-0 -- printenv CLUSTER_ID"
+    before, pods = space.run(identity), space.pod_ids()
+    with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
+        check("No pod was restarted" in space.run(UPGRADE) and space.pod_ids() == pods, "the installation has changed its behaviour")
+        notes = space.run(f"{UPGRADE} --set rollingRestart.enabled=true")
+        check(not space.pod_ids() & pods and space.run(identity) == before, "the upgrade has kept a pod, or lost the volumes or the ID")
+        workload.verify("an upgrade from 0.10.0")
+        space.run("helm rollback events 1")
+        space.run(notes[notes.index("    job() {"):])
+        check({pod["spec"]["containers"][0]["image"] for pod in space.pods()} == {"local/milena:0.10.0"}, "a pod is not rolled back")
+        workload.verify("a rollback to 0.10.0")
+
+
+def obstacles(space: Namespace) -> None:
+    """A new installation has the Job by default. It stops at the first crashing pod, and at a partition with one replica."""
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
+    space.run("helm install events deploy/helm/milena --values values.yaml")
+    with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
+        pods = space.pod_ids()
+        space.fails(f"{UPGRADE} --set podSecurityContext.runAsUser=20002", "restart", "cannot start")
+        check(len(space.pod_ids() & pods) == 2, "the fault has spread")
+        check("runAsUser: 10001" in space.run(f"kubectl logs {NODES}"), "the crashing node gives no remedy")
+        space.run("helm rollback events 1")
+        check(space.count_ready() == 3, "the rollback has left the faulty pod")
+        workload.verify("a rollback of a failed upgrade")
+    space.milena("topics create single --replication-factor 1")
+    space.fails(f"{UPGRADE} --set podAnnotations.restart=now,topics.later.partitions=1", "restart", "allowDowntime")
+    check("later" in space.milena("topics --list"), "the failed restart has blocked the topics")
+
+
+def full_disks(space: Namespace, *values: str, ready: int = 0) -> None:
+    """New clients get in while the disks are full, and a lower retention frees them."""
+    space.add_values("image: {repository: local/milena}", "storage: {className: small}", "config: {milena.journal.bytes: 67108864}")
+    space.add_values("topics: {orders: {partitions: 6}, logs: {partitions: 3, segment.bytes: 16777216}}", *values)
+    space.add_values("extraEnv: [{name: MILENA_LOG_RETENTION_CHECK_INTERVAL_MS, value: '5000'}]")
+    space.run("helm install events deploy/helm/milena --values values.yaml")
+    space.await_ready()
+    with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
+        workload.verify("an installation on small disks")
+        flood = space.attempt("""kubectl exec events-0 -- kafka-producer-perf-test.sh --topic logs --num-records 5000 \\
+            --record-size 100000 --throughput 300 --producer-props bootstrap.servers=events:9092 \\
+            delivery.timeout.ms=10000 request.timeout.ms=8000""")
+        check("disk is full" in flood.stdout + flood.stderr, f"the disks did not fill: {flood.stdout[-500:]}{flood.stderr[-500:]}")
+        time.sleep(30)
+        check(space.count_ready() == ready, f"{space.count_ready()} pods are ready with full disks")
+        space.milena("consume --bootstrap-server events:9092 --topic logs --from-beginning --max-messages 1 --timeout-ms 15000")
+        space.fails(f"{UPGRADE} --set podAnnotations.restart=now", "restart", "disks are full")
+        space.run(rf"{UPGRADE} --set 'topics.logs.retention\.ms=1000,topicsJob.confirm=true'")
+        space.await_ready()
+        workload.verify("full disks")
+
+
+def full_disks_with_registry(space: Namespace) -> None:
+    full_disks(space, "registry: {enabled: true}", ready=1)
+
+
+SCENARIOS = {it.__name__: it for it in (secured, services, renewal, previous, obstacles, full_disks, full_disks_with_registry)}
+
+
+def play(name: str) -> bool:
+    with tempfile.TemporaryDirectory() as directory:
+        space = Namespace(name.replace("_", "-"), Path(directory))
+        try:
+            SCENARIOS[name](space)
+            print(f"passed {name}", flush=True)
+            return True
+        except Exception:
+            logs = "kubectl get pods; kubectl logs --selector app.kubernetes.io/instance=events --prefix --tail 25 --ignore-errors"
+            print(f"{space.attempt(logs).stdout}FAILED {name}: {traceback.format_exc()}", flush=True)
+            return False
+        finally:
+            space.run(f"kubectl delete namespace {space.name} --wait=false")
+
+
+def main() -> None:
+    names = sys.argv[2:] or list(SCENARIOS)
+    with ThreadPoolExecutor(int(sys.argv[1])) as pool:
+        results = list(pool.map(play, [name for name in names if name != "secured"]))
+    # Its drain would keep the other scenarios' pods from starting.
+    results += [play(name) for name in names if name == "secured"]
+    sys.exit(not all(results))
+
+
+if __name__ == "__main__":
+    main()

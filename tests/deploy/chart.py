@@ -108,6 +108,8 @@ def upgrades(plane: ControlPlane, work: Path) -> None:
     dependencies = [{"name": "milena", "version": "*", "alias": alias, "condition": f"{alias}.enabled"} for alias in ("east", "west")]
     (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}))
     both = ["--set", ",".join(f"{alias}.image.repository=milena,{alias}.fullnameOverride={alias}" for alias in ("east", "west"))]
+    # The restart Job would never end without a kubelet.
+    both += ["--set", "east.rollingRestart.enabled=false,west.rollingRestart.enabled=false"]
     run(*helm, "install", "shop", parent, *both, "--set", "west.enabled=false")
     check(plane.call("GET", f"{STATEFUL_SETS}/west") is None, "a disabled subchart is installed")
     balanced = "west.external.enabled=true,west.protocols.external=SSL,west.external.type=LoadBalancer,west.external.hosts={a,b,c}"

@@ -84,7 +84,10 @@ fn controllers(context: &Context<'_>) -> Vec<DescribeClusterBroker> {
 }
 
 fn brokers(context: &Context<'_>, image: &Image, fenced_too: bool) -> Vec<DescribeClusterBroker> {
-    let shown = image.brokers().filter(|broker| fenced_too || image.is_live(broker.id)).filter_map(|broker| {
+    // As in Metadata, a broker that has no other to name names itself.
+    let is_last = !image.brokers().any(|broker| image.is_live(broker.id));
+    let is_shown = |id: BrokerId| fenced_too || image.is_live(id) || is_last && id == context.node.id();
+    let shown = image.brokers().filter(|broker| is_shown(broker.id)).filter_map(|broker| {
         let (host, port) = context.node.cluster.endpoint_of(broker, &context.facts.listener, context.facts.local.ip())?;
         Some(DescribeClusterBroker {
             broker_id: broker.id.get(),

@@ -91,7 +91,7 @@ struct View<'a> {
 
 impl View<'_> {
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
-        let reachable = self.image.brokers().filter(|broker| self.image.is_live(broker.id)).filter_map(|broker| {
+        let listed = |broker: &Broker| {
             let (host, port) = self.endpoint(broker)?;
             Some(MetadataResponseBroker {
                 node_id: broker.id.get(),
@@ -100,8 +100,14 @@ impl View<'_> {
                 rack: broker.rack.clone(),
                 ..MetadataResponseBroker::default()
             })
-        });
-        reachable.collect()
+        };
+        let live = self.image.brokers().filter(|broker| self.image.is_live(broker.id));
+        let mut brokers: Vec<_> = live.filter_map(|broker| listed(broker)).collect();
+        // After an empty list, librdkafka forgets every broker and never connects again.
+        if brokers.is_empty() {
+            brokers.extend(self.image.broker(self.context.node.id()).and_then(|own| listed(own)));
+        }
+        brokers
     }
 
     fn endpoint(&self, broker: &Broker) -> Option<(String, u16)> {

@@ -81,7 +81,10 @@ pub enum HeartbeatError {
     Invalid(&'static str),
     #[error(transparent)]
     Topology(#[from] TopologyError),
-    #[error("the topology differs from that of group {0} and cannot be updated; delete the group or use another application.id")]
+    #[error(
+        "the topology differs from that of the members of group {0}; stop all instances of the application, wait until the group is empty, \
+         and then start them with the new topology, which keeps the offsets"
+    )]
     TopologyChanged(GroupId),
     #[error("the topology epoch is older than that of group {0}, and the topology lacks some of its topics")]
     TopologyFenced(GroupId),
@@ -153,8 +156,9 @@ impl Draft<'_, '_> {
             return Ok(Response { epoch: LEAVING, ..Response::default() });
         }
         let topology = self.check_topology(request)?;
+        let is_new_topology = self.group.topology.as_ref().is_none_or(|own| !Arc::ptr_eq(own, &topology));
         let layout = match &self.live.layout {
-            Some((offset, layout)) if *offset == self.image.offset() => Arc::clone(layout),
+            Some((offset, layout)) if *offset == self.image.offset() && !is_new_topology => Arc::clone(layout),
             Some(_) | None => Arc::new(Layout::of(&topology, self.image)?),
         };
         check_owned(request, known.as_deref(), &layout)?;
@@ -167,7 +171,7 @@ impl Draft<'_, '_> {
         }
         self.note_shutdown(request);
         let cause = self.update_member(request, known.as_deref());
-        if self.group.topology.is_none() {
+        if is_new_topology {
             self.record(StreamsFact::Topology(Some(Arc::clone(&topology))));
         }
         self.update_epoch(cause, topology.epoch, &layout, &config);
@@ -229,9 +233,10 @@ impl Draft<'_, '_> {
         Err(HeartbeatError::FencedEpoch { sent: request.epoch, current: current.epoch })
     }
 
-    /// Returns the topology that the group has after this heartbeat.
+    /// Returns the topology that the group has after this heartbeat. A group without members takes any.
     fn check_topology(&self, request: &Heartbeat) -> Result<Arc<Topology>, HeartbeatError> {
         match (&self.group.topology, &request.topology) {
+            (Some(own), Some(sent)) if self.group.is_empty() && !sent.is_same_as(own) => Ok(Arc::clone(sent)),
             (Some(own), Some(sent)) if sent.epoch >= own.epoch && !sent.is_same_as(own) => {
                 Err(HeartbeatError::TopologyChanged(request.group.clone()))
             }

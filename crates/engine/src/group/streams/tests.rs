@@ -199,6 +199,23 @@ fn a_changed_topology_is_refused_and_an_older_one_is_reported() {
 }
 
 #[test]
+fn a_group_without_members_takes_a_new_topology_and_keeps_its_offsets() {
+    let shell = &mut shell();
+    let smaller = Arc::new(Topology {
+        subtopologies: vec![Subtopology { id: "0".into(), sources: vec!["orders".into()], ..Default::default() }],
+        epoch: 0,
+    });
+    let changed = || Heartbeat { topology: Some(Arc::clone(&smaller)), ..join("b") };
+    step(shell, join("a"));
+    assert_eq!(send(shell, changed()), Err(HeartbeatError::TopologyChanged("g".into())));
+    step(shell, heartbeat("a", -1));
+    shell.commit(outside()).unwrap();
+    assert_eq!(send(shell, changed()).unwrap().assignment.unwrap().iter().count(), 2);
+    assert_eq!(send(shell, join("a")), Err(HeartbeatError::TopologyChanged("g".into())));
+    assert_eq!(shell.reloaded().committed_partitions(&"g".into()), [("orders".into(), vec![PartitionIndex(0)])]);
+}
+
+#[test]
 fn a_member_needs_a_process_id_and_tags_that_fit_a_record() {
     let tags = Some(BTreeMap::from([("zone".to_owned(), "x".repeat(20_000))]));
     for request in [Heartbeat { process: None, ..join("a") }, Heartbeat { tags, ..join("a") }] {

@@ -26,9 +26,9 @@ pub use self::collect::{collect, poll};
 pub use self::finding::{Finding, Health, Severity, Status};
 pub use self::registry::{RegistryHealth, SCHEMAS_TOPIC, registry_urls};
 pub use self::report::{
-    AclsWithoutEffect, BrokenLink, ClusterReport, CommitDelay, DiskReport, HealthOptions, HealthResponse, NodeReport, RefusedReload,
-    Registration, RetentionWait, VoterProbe,
+    AclsWithoutEffect, BrokenLink, ClusterReport, CommitDelay, DiskReport, FailedLookup, HealthOptions, HealthResponse, NodeReport,
+    RefusedReload, Registration, RetentionWait, VoterProbe,
 };
-pub use self::restart::{can_stop, rejoin_obstacles};
+pub use self::restart::{can_stop, rejoin_obstacles, security_obstacle};
 pub use self::rules::{Assessor, assess};
 pub use self::view::{BrokerView, ClusterView, Contact, Gap, NodeState, NodeView, PartitionView, QuorumView, TopicView, VoterView};

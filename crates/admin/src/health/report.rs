@@ -68,6 +68,9 @@ pub struct NodeReport {
     /// The listeners of other nodes that this node cannot connect to. Older releases report none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub broken_links: Vec<BrokenLink>,
+    /// The names of other nodes whose last lookup has failed. Releases before 0.11.0 report none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_lookups: Vec<FailedLookup>,
     /// It has just tested its links, so those that are not listed work. With [`HealthOptions`], that may be true only of those to voters.
     pub has_tested_links: bool,
     /// The partitions that the broker does not want to lead, because its disk was slow.
@@ -94,7 +97,7 @@ pub struct NodeReport {
     /// The listeners that keep their previous security files, because the changed ones were refused.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub refused_reloads: Vec<RefusedReload>,
-    /// The listeners that have not fetched their identity provider's keys since the node started, each with the last error.
+    /// The listeners that lack their identity provider's keys, each with the last error.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_key_sets: BTreeMap<String, String>,
     /// A listener reads the groups of its OAuth clients.
@@ -153,6 +156,16 @@ pub struct RetentionWait {
     pub count: usize,
     /// The first few, such as `orders-7`.
     pub examples: Vec<String>,
+}
+
+/// The name of another node that one node cannot resolve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FailedLookup {
+    pub node: i32,
+    pub host: String,
+    pub reason: String,
 }
 
 /// A listener that one node cannot connect to.

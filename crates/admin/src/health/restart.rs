@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::finding::Finding;
 use super::rules::links::Links;
-use super::rules::{access, brokers, quorum, resources, unknowns};
+use super::rules::{access, brokers, names, quorum, resources, unknowns};
 use super::view::{ClusterView, NodeView, PartitionView, TopicView};
 use super::wording::{count, partitions};
 
@@ -27,6 +27,7 @@ pub fn can_stop(view: &ClusterView, id: i32, allow_downtime: bool) -> Vec<Findin
     obstacles.extend(partition_obstacles(view, id, allow_downtime).into_iter().flatten());
     obstacles.extend(link_obstacles(view, id).into_iter().flatten());
     obstacles.extend(security_obstacle(node));
+    obstacles.extend(names::restart_obstacle(view, id));
     obstacles.extend(access::restart_obstacle(view, node));
     obstacles.sort_by_key(|finding| finding.severity);
     obstacles
@@ -56,7 +57,8 @@ fn missing(unknowns: Vec<Finding>, id: i32) -> Vec<Finding> {
     if unknowns.is_empty() { vec![Finding::problem("unknown_node", message, "`milena cluster status` lists the nodes.")] } else { unknowns }
 }
 
-fn security_obstacle(node: &NodeView) -> Option<Finding> {
+/// The obstacle of [`can_stop`] that an operator accepts with an intended change of security files.
+pub fn security_obstacle(node: &NodeView) -> Option<Finding> {
     let refused = node.report.as_ref()?.refused_reloads.iter().find(|reload| reload.endangers_restart())?;
     let message = format!(
         "with the new security files of listener {}, node {} may not start, or other nodes and clients may refuse it: {}",

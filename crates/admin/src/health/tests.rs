@@ -438,6 +438,19 @@ fn a_broker_that_alone_ignores_groups_is_named() {
 }
 
 #[test]
+fn a_name_that_no_longer_resolves_bars_the_restart_of_both_nodes() {
+    let mut view = cluster(3);
+    report(&mut view, 1).failed_lookups = vec![FailedLookup { node: 3, host: "node3".to_owned(), reason: "no such name".to_owned() }];
+    let health = assess(&view);
+    assert_eq!((health.status, health.findings[0].code), (Status::Healthy, "name_unresolved"));
+    let obstacles = |view: &ClusterView, id| can_stop(view, id, false).iter().filter(|it| it.code == "cannot_rejoin").count();
+    assert_eq!([1, 2, 3].map(|id| obstacles(&view, id)), [1, 0, 1]);
+    assert_eq!(security_obstacle(&view.nodes[&1]), None, "--allow-security-change does not accept it");
+    kill(&mut view, 3);
+    assert!(obstacles(&view, 1) == 0 && assess(&view).findings.iter().all(|it| it.code != "name_unresolved"));
+}
+
+#[test]
 fn only_a_refused_reload_that_prevents_rejoining_is_an_obstacle() {
     // A node of 0.9.0 has not checked its identity.
     for (prevents_rejoining, has_checked_identity, is_obstacle) in [(false, true, false), (true, true, true), (false, false, true)] {

@@ -26,8 +26,9 @@ pub(super) async fn response(broker: &Broker, with_cluster: bool, options: Healt
     let (node, mut response) = (&*broker.node, HealthResponse::default());
     let (image, controller) = (node.image(), &node.cluster.controller);
     let probes = async { if with_cluster { Some(controller.probe_voters().await) } else { None } };
-    let (probes, to_brokers, to_voters) =
-        tokio::join!(probes, node.cluster.test_broker_links(&image, |_| !options.skips_broker_links), controller.test_voter_links());
+    let to_brokers = node.cluster.test_broker_links(&image, |_| !options.skips_broker_links);
+    let (probes, to_brokers, to_voters, failed_lookups) =
+        tokio::join!(probes, to_brokers, controller.test_voter_links(), node.cluster.failed_lookups());
     response.cluster = probes.map(|probes| {
         let image = node.image();
         let mut report = cluster_report(&image, probes);
@@ -43,6 +44,7 @@ pub(super) async fn response(broker: &Broker, with_cluster: bool, options: Healt
         cluster.acls_without_effect = super::access::report::acls_without_effect(broker);
     }
     response.node.has_tested_links = true;
+    response.node.failed_lookups = failed_lookups;
     response.node.broken_links.retain(|link| options.skips_broker_links && !link.is_controller);
     response.node.broken_links.extend(to_brokers.into_iter().map(|(link, _)| link).chain(to_voters));
     response

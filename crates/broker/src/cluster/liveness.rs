@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_engine::metadata::{ConnectionLoss, Request};
+use milena_engine::metadata::{Broker, ConnectionLoss, Endpoint, Request, SecurityProtocol};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 use milena_os::net::Stream;
@@ -24,11 +24,13 @@ use crate::cluster::Cluster;
 use crate::cluster::link::{Link, Location};
 use crate::controller::Controller;
 use crate::runtime::dial::{LastAddresses, dial};
-use crate::runtime::peer::Address;
+use crate::runtime::peer::{Address, Peer};
+use crate::runtime::resolver::is_name;
 
 /// The longest pause between connection attempts, and the time that one may take.
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(1);
+const CLIENT_ID: &str = "milena-liveness";
 
 impl Cluster {
     /// Watches the other unfenced brokers until the future is dropped. On a lone node it never wakes.
@@ -44,13 +46,21 @@ impl Cluster {
                 let Some(address) = self.peer_address(&image, broker.id) else { continue };
                 let task = before.remove(&(broker.id, broker.epoch)).unwrap_or_else(|| {
                     let (os, link, controller) = (self.os.clone(), Arc::clone(&self.link), self.controller.clone());
-                    tasks.spawn(Watch { os, link, controller, broker: broker.id, broker_epoch: broker.epoch, address }.run())
+                    let checked = self.can_identify(broker, &address).then(|| self.peer(broker.id, address.clone(), CLIENT_ID));
+                    tasks.spawn(Watch { os, link, controller, broker: broker.id, broker_epoch: broker.epoch, address, checked }.run())
                 });
                 watched.insert((broker.id, broker.epoch), task);
             }
             before.values().for_each(AbortHandle::abort);
             while tasks.try_join_next().is_some() {}
         }
+    }
+
+    /// A name can still lead to another node. A dedicated controller cannot check that over TLS, because it may lack the brokers' stores.
+    fn can_identify(&self, broker: &Broker, address: &Address) -> bool {
+        let is_plain =
+            |endpoint: &Endpoint| matches!(endpoint.security_protocol, SecurityProtocol::Plaintext | SecurityProtocol::SaslPlaintext);
+        is_name(&address.host) && (self.config.roles().broker || self.peer_endpoint(broker).is_some_and(is_plain))
     }
 }
 
@@ -62,6 +72,8 @@ struct Watch {
     broker: BrokerId,
     broker_epoch: i64,
     address: Address,
+    /// Finds the IP address at which this broker, and no other node, responds.
+    checked: Option<Peer>,
 }
 
 impl Watch {
@@ -102,6 +114,10 @@ impl Watch {
         }
         let attempt = async {
             let with_address = |stream: Stream| ready(stream.peer_addr().map(|address| (stream, address)));
+            let known = match &self.checked {
+                Some(peer) if known.is_none() => Some(Box::pin(peer.locate()).await?),
+                Some(_) | None => known,
+            };
             match known {
                 Some(address) => Ok((self.os.net.connect(address).await?, address)),
                 None => dial(resolver, &self.address, LastAddresses::AtOnce, with_address).await,

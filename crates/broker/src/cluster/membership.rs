@@ -85,7 +85,9 @@ pub(crate) enum MembershipError {
     UnsupportedFeature,
     #[error("the controller refused the request with {}", .0.name())]
     Other(ErrorCode),
-    #[error("no active controller could be reached; start a majority of the controllers, and check the quorum options")]
+    #[error(
+        "no active controller could be reached; start a majority of the controllers, and check the quorum options and that their names resolve"
+    )]
     NoController,
     #[error("broker {0} was unregistered; restart it to register again")]
     Unregistered(BrokerId),

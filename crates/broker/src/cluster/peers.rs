@@ -1,12 +1,11 @@
 //! Where other nodes are, and requests to the active controller on behalf of this broker's partitions.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::health::BrokenLink;
+use milena_admin::health::{BrokenLink, FailedLookup};
 use milena_engine::metadata::{Broker, Endpoint, Image};
 use milena_engine::types::BrokerId;
 use tokio::sync::Notify;
@@ -16,6 +15,9 @@ use super::{Cluster, ControllerRequest, endpoint_for};
 use crate::controller::ControllerError;
 use crate::runtime::peer::{Address, Peer};
 use crate::runtime::reachability;
+use crate::runtime::resolver::is_name;
+
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Cluster {
     /// Makes one attempt at the active controller. After any error the outcome is unknown.
@@ -36,9 +38,12 @@ impl Cluster {
 
     /// The inter-broker listener of `broker`. A node without the broker role may not know its name, and takes the first listener.
     pub(crate) fn peer_address(&self, image: &Image, broker: BrokerId) -> Option<Address> {
-        let endpoints = &image.broker(broker)?.endpoints;
-        let named = endpoints.iter().find(|endpoint| endpoint.listener == self.config.inter_broker_listener);
-        self.address_of(broker, named.or_else(|| endpoints.first().filter(|_| !self.config.roles().broker))?)
+        self.address_of(broker, self.peer_endpoint(image.broker(broker)?)?)
+    }
+
+    pub(super) fn peer_endpoint<'a>(&self, broker: &'a Broker) -> Option<&'a Endpoint> {
+        let named = broker.endpoints.iter().find(|endpoint| endpoint.listener == self.config.inter_broker_listener);
+        named.or_else(|| broker.endpoints.first().filter(|_| !self.config.roles().broker))
     }
 
     /// A connection to the inter-broker listener of `broker`, which is at `address`.
@@ -47,23 +52,32 @@ impl Cluster {
     }
 
     /// Looks up the names of the other nodes whenever a broker registers, until the future is dropped. A failover then finds their
-    /// addresses even if the name servers have failed meanwhile.
+    /// addresses even if the name servers have failed meanwhile. It repeats the lookups, so that the status learns of such a failure.
     pub(crate) async fn prefetch_addresses(&self) {
         let changed = self.on_broker_change();
-        let mut epochs = BTreeMap::new();
+        let mut has_names = false;
         loop {
-            changed.notified().await;
-            let image = self.image();
-            epochs.retain(|id, _| image.broker(*id).is_some());
-            let registered = image.brokers().filter(|broker| epochs.insert(broker.id, broker.epoch) != Some(broker.epoch));
-            let mut nodes: Vec<_> = registered.map(|broker| (broker.id, self.peer_address(&image, broker.id))).collect();
-            if !nodes.is_empty() {
-                nodes.extend(self.controller.voters());
+            tokio::select! {
+                biased;
+                () = changed.notified() => {}
+                () = self.os.clock.sleep(LOOKUP_INTERVAL), if has_names => {}
             }
-            for address in nodes.into_iter().filter(|(id, _)| *id != self.node).filter_map(|(_, address)| address) {
-                self.controller.resolver().prefetch(&address.host);
-            }
+            let hosts: Vec<String> = self.other_nodes().into_iter().filter_map(|(_, address)| Some(address?.host)).collect();
+            has_names = hosts.iter().any(|host| is_name(host));
+            hosts.iter().for_each(|host| self.controller.resolver().prefetch(host));
         }
+    }
+
+    /// The names of the other nodes that no longer resolve.
+    pub(crate) async fn failed_lookups(&self) -> Vec<FailedLookup> {
+        reachability::failed_lookups(self.controller.resolver(), self.other_nodes()).await
+    }
+
+    /// The listeners of the other brokers and voters.
+    fn other_nodes(&self) -> Vec<(BrokerId, Option<Address>)> {
+        let image = self.image();
+        let brokers = image.brokers().map(|broker| (broker.id, self.peer_address(&image, broker.id)));
+        brokers.chain(self.controller.voters()).filter(|(id, _)| *id != self.node).collect()
     }
 
     /// Notified now if there are brokers, and at each change of one.

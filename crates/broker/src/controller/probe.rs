@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::health::{BrokenLink, Contact, QuorumView, VoterProbe};
+use milena_admin::health::{BrokenLink, Contact, FailedLookup, QuorumView, VoterProbe};
 use milena_engine::types::BrokerId;
 
 use super::active::is_confirmed;
@@ -87,6 +87,12 @@ impl Controller {
         let others = self.voters().into_iter().filter(|(id, _)| !self.is_self(*id));
         let tests = others.map(|(id, address)| async move { reachability::test(self.resolver(), id, &address?, true).await });
         join_all(tests).await.into_iter().flatten().collect()
+    }
+
+    /// The names of the other voters that no longer resolve.
+    pub(super) async fn failed_voter_lookups(&self) -> Vec<FailedLookup> {
+        let others = self.voters().into_iter().filter(|(id, _)| !self.is_self(*id));
+        reachability::failed_lookups(self.resolver(), others.collect()).await
     }
 
     /// The quorum as this node knows it, without sending a request.

@@ -58,7 +58,8 @@ impl Controller {
             Request::Status => Response::Status(status(quorum).await?),
             Request::Report => {
                 let mut report = self.voter_report();
-                (report.node.broken_links, report.node.has_tested_links) = (self.test_voter_links().await, true);
+                (report.node.broken_links, report.node.failed_lookups) = tokio::join!(self.test_voter_links(), self.failed_voter_lookups());
+                report.node.has_tested_links = true;
                 Response::Report(serde_json::to_vec(&report)?.into())
             }
             Request::Append(request) if is_addressed(&request.vote) => Response::Append(append(quorum, request).await?),

@@ -30,6 +30,8 @@ use crate::runtime::security::Dialer;
 
 const CLIENT_ID: &str = "milena-link";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Long enough for the C library to give up on a silent name server, and to ask the next one.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Version 7, from Kafka 2.1, has leader epochs.
 const METADATA_VERSIONS: RangeInclusive<i16> = 7..=12;
@@ -331,6 +333,10 @@ impl Connection {
 
     async fn connect(&self) -> Result<(Peer, Versions), SourceError> {
         let failed = |error: PeerError| failure(&self.address, &error);
+        // The name's last address may be another cluster's by now, and the login precedes the check of the cluster ID.
+        let lookup = self.resolver.os().clock.timeout(LOOKUP_TIMEOUT, self.resolver.wait_for_lookup(&self.address.host)).await;
+        let lookup = lookup.unwrap_or_else(|| Err(self.resolver.timed_out(&self.address.host, LOOKUP_TIMEOUT)));
+        lookup.map_err(|error| failed(PeerError::Connect(error)))?;
         let mut peer = Peer::new(self.resolver.clone(), self.dialer.with_sasl_version(None), self.address.clone(), CLIENT_ID);
         let offered = peer.call(&ApiVersionsRequest::default(), 0, CONNECT_TIMEOUT).await.map_err(failed)?;
         check(offered.error_code)?;

@@ -8,6 +8,7 @@ mod idle;
 mod pipelined;
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -148,6 +149,11 @@ impl Peer {
         let stream = stream.unwrap_or_else(|| Err(self.resolver.timed_out(&self.address.host, timeout)));
         self.stream = Some(stream.inspect_err(|error| self.dialer.report(&self.address, error)).map_err(PeerError::Connect)?);
         Ok(())
+    }
+
+    /// The IP address at which the expected node responds. It does not log in.
+    pub(crate) async fn locate(&self) -> io::Result<SocketAddr> {
+        self.connect().await?.stream.peer_addr()
     }
 
     /// Sends `request` and waits for its response. `timeout` includes connecting. Cancel-safe: a dropped call closes the connection.

@@ -1,12 +1,12 @@
-//! Tests the network path to a listener.
+//! Tests the network path to a listener, and the lookup of its name.
 //!
 //! A test only opens a TCP connection. The other host's kernel answers that, so a node that is merely overloaded passes.
 
 use std::future::ready;
 use std::time::Duration;
 
-use futures_util::future::select_all;
-use milena_admin::health::BrokenLink;
+use futures_util::future::{join_all, select_all};
+use milena_admin::health::{BrokenLink, FailedLookup};
 use milena_engine::types::BrokerId;
 
 use super::dial::{LastAddresses, dial};
@@ -44,4 +44,19 @@ pub(crate) async fn test(resolver: &Resolver, node: BrokerId, address: &Address,
     (link.node, link.is_controller, link.address, link.reason) = (node.get(), is_controller, address.to_string(), error.to_string());
     link.is_unresolved = resolver.is_unresolved(&address.host);
     Some(link)
+}
+
+/// The names of these nodes that no longer resolve. Connections hide that until a restart, because they use the last addresses.
+pub(crate) async fn failed_lookups(resolver: &Resolver, nodes: Vec<(BrokerId, Option<Address>)>) -> Vec<FailedLookup> {
+    let lookups = nodes.into_iter().map(|(node, address)| async move {
+        let mut failed = FailedLookup::default();
+        failed.node = node.get();
+        failed.host = address?.host;
+        failed.reason = resolver.failure(&failed.host, STAGGER).await?;
+        Some(failed)
+    });
+    let mut failed: Vec<FailedLookup> = join_all(lookups).await.into_iter().flatten().collect();
+    failed.sort_by(|one, other| (one.node, &one.host).cmp(&(other.node, &other.host)));
+    failed.dedup_by(|one, other| (one.node, &one.host) == (other.node, &other.host));
+    failed
 }

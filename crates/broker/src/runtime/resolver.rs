@@ -77,7 +77,13 @@ impl Resolver {
         let name = self.refresh(host);
         let _ = name.subscribe().wait_for(|known| known.began_at.is_none()).await;
         let failure = name.borrow().failure.clone();
-        failure.map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+        failure.map_or(Ok(()), |failure| Err(io::Error::other(format!("the DNS lookup of {host} has failed: {failure}"))))
+    }
+
+    /// Looks up `host` again, and returns why its last lookup has failed. After `patience`, that is the lookup before this one.
+    pub(crate) async fn failure(&self, host: &str, patience: Duration) -> Option<String> {
+        self.os().clock.timeout(patience, self.wait_for_lookup(host)).await;
+        self.known(host)?.failure
     }
 
     /// Whether `host` is a name for which no lookup has returned an address yet.
@@ -123,7 +129,7 @@ impl Resolver {
 }
 
 /// Whether `host` needs a lookup.
-pub(super) fn is_name(host: &str) -> bool {
+pub(crate) fn is_name(host: &str) -> bool {
     host.parse::<IpAddr>().is_err()
 }
 

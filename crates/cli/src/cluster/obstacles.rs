@@ -15,7 +15,8 @@ pub(super) struct Accepted {
 impl Accepted {
     pub(super) fn obstacles(self, view: &ClusterView, id: i32) -> Vec<Finding> {
         let mut obstacles = health::can_stop(view, id, self.allow_downtime);
-        obstacles.retain(|obstacle| !(self.allow_security_change && obstacle.code == "cannot_rejoin"));
+        let accepted = view.nodes.get(&id).filter(|_| self.allow_security_change).and_then(health::security_obstacle);
+        obstacles.retain(|obstacle| Some(obstacle) != accepted.as_ref());
         obstacles
     }
 

@@ -2,13 +2,17 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
-use rustix::net::{RecvFlags, Shutdown};
+use rustix::net::{RecvFlags, Shutdown, sockopt};
 use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::ListenOptions;
 use crate::sys;
+
+/// Load balancers and NAT gateways forget a connection that is silent for a few minutes, as that of a worker is during a long job.
+const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 
 /// Every address of this machine; a kernel without IPv6 has no sockets of it.
 pub(super) fn everywhere() -> IpAddr {
@@ -36,7 +40,10 @@ pub(super) fn bind(address: SocketAddr, options: ListenOptions) -> io::Result<Tc
 /// Sets the options of a new connection. Keepalive detects peers that vanished without closing it.
 pub(super) fn configure(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    Ok(rustix::net::sockopt::set_socket_keepalive(stream, true)?)
+    if sockopt::tcp_keepidle(stream).is_ok_and(|system| system.is_zero() || system > KEEPALIVE_TIME) {
+        sockopt::set_tcp_keepidle(stream, KEEPALIVE_TIME)?;
+    }
+    Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
 /// One `recv(2)` if the socket is readable. A short one has emptied the socket, so the next look waits for the kernel's word instead of
@@ -89,6 +96,22 @@ mod tests {
             let Stream::Tcp(stream) = stream else { panic!("expected a TCP stream") };
             assert!(rustix::net::sockopt::socket_keepalive(&stream).unwrap());
             assert!(stream.nodelay().unwrap());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn keepalive_begins_after_a_minute_unless_the_socket_has_a_shorter_time() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        for (before, after) in [(7200, 60), (10, 10)] {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            sockopt::set_tcp_keepidle(&stream, Duration::from_secs(before)).unwrap();
+            configure(&stream).unwrap();
+            assert_eq!((sockopt::socket_keepalive(&stream), sockopt::tcp_keepidle(&stream)), (Ok(true), Ok(Duration::from_secs(after))));
         }
     }
 }

@@ -18,6 +18,7 @@ const VALIDATORS: [&str; 2] =
     ["org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator", "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator"];
 /// Anyone can send a token with an unknown key id, so this bounds the load on the identity provider.
 const MIN_REFRESH_PAUSE_MS: u64 = 10_000;
+const NO_KEYS: &str = "the key set has no RSA, ECDSA or EdDSA signing key";
 
 #[derive(Debug)]
 pub struct Validator {
@@ -41,7 +42,7 @@ struct KeySet {
     fetched_at_ms: i64,
     /// The start of the last refresh.
     attempted_at_ms: Option<i64>,
-    /// The last error, while no key set has been fetched yet.
+    /// Why there are no keys.
     absence: Option<String>,
 }
 
@@ -124,13 +125,13 @@ impl Validator {
     fn set_first_keys(&self, text: &str) -> Result<(), FetchError> {
         let keys = parse_keys(&self.endpoint, text)?;
         if keys.is_empty() {
-            return Err(self.endpoint.invalid("the key set has no RSA, ECDSA or EdDSA signing key"));
+            return Err(self.endpoint.invalid(NO_KEYS));
         }
         self.key_set().keys = keys;
         Ok(())
     }
 
-    /// Why it has never fetched a key set; `None` once it has.
+    /// Why it has no keys; `None` if it has any.
     pub fn missing_keys(&self) -> Option<String> {
         self.key_set().absence.clone()
     }
@@ -173,7 +174,7 @@ impl Validator {
         }
         set.keys = fetched?;
         set.fetched_at_ms = now_ms;
-        set.absence = None;
+        set.absence = set.keys.is_empty().then(|| self.endpoint.invalid(NO_KEYS).to_string());
         Ok(())
     }
 

@@ -11,7 +11,7 @@ from confluent_kafka import KafkaError, Producer
 from rig.cluster import launch
 from rig.cluster.fixture import new_cluster, start_workload
 from rig.cluster.nodes import Cluster
-from rig.cluster.support import Context, Skipped, check
+from rig.cluster.support import TIMEOUT_SECONDS, Context, Skipped, check, wait_for
 from rig.cluster.workload import TOPIC
 from scenarios.operations import command
 
@@ -118,4 +118,22 @@ def silent_name_servers(context: Context) -> None:
     workload.verify()
 
 
-SCENARIOS: dict[str, Callable[[Context], None]] = {"silent_name_servers": silent_name_servers}
+def restart_without_names(context: Context) -> None:
+    cluster, servers = named_cluster(context)
+
+    def answer_of(*words: str) -> str:
+        return subprocess.run(command(cluster, *words), capture_output=True, text=True).stdout
+
+    for server in servers:
+        server.is_silent = True
+    wait_for("the warning", lambda: "node 1 cannot resolve node2.example.test" in answer_of("status"), 2 * TIMEOUT_SECONDS)
+    check("may not rejoin" in answer_of("can-stop", "1", "--allow-security-change"), "the restart is approved without DNS")
+    # Each lookup now takes 5 s, and succeeds.
+    servers[1].is_silent = False
+    wait_for("the approval", lambda: "can be stopped" in answer_of("can-stop", "1"))
+    cluster.nodes[1].stop()
+    cluster.nodes[1].start()
+    cluster.wait_until_healthy(2 * TIMEOUT_SECONDS)
+
+
+SCENARIOS: dict[str, Callable[[Context], None]] = {it.__name__: it for it in (silent_name_servers, restart_without_names)}

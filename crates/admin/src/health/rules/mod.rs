@@ -6,6 +6,7 @@ pub(super) mod brokers;
 mod cluster_links;
 mod delays;
 pub(super) mod links;
+pub(super) mod names;
 mod options;
 mod partitions;
 pub(super) mod quorum;
@@ -90,6 +91,7 @@ fn combine(view: &ClusterView, links: &Links<'_>, known: &Assessor) -> Health {
     findings.extend(delays::findings(view));
     findings.extend(audit::findings(view));
     findings.extend(access::findings(view));
+    findings.extend(names::findings(view));
     findings.extend(super::registry::deleted_schemas(view));
     findings.extend(options::unknown(view));
     findings.extend(retention::differing_defaults(view));

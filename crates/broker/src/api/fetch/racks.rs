@@ -91,6 +91,11 @@ fn is_too_old(name: &str, version: &str) -> bool {
     }
 }
 
+/// A Java client that was shaded without its version file, as in Flink SQL, reports the version `unknown`.
+fn may_be_too_old(name: &str, version: &str) -> bool {
+    name == JAVA_SOFTWARE && release(version).is_none()
+}
+
 /// The three numbers at the start of a version such as `2.0.2-RC1`.
 fn release(version: &str) -> Option<[u32; 3]> {
     let mut numbers = version.split(['.', '-']).map(|number| number.parse().ok());
@@ -110,7 +115,8 @@ pub(super) fn locate(replicas: &Replicas, client: Client<'_>, request: &FetchReq
     if pending.proximity == Proximity::SameRack {
         return;
     }
-    let inferred = client.inferred.rack.as_deref().filter(|_| can_follow);
+    let is_unversioned = client.facts.software.get().is_some_and(|(name, version)| may_be_too_old(name, version));
+    let inferred = client.inferred.rack.as_deref().filter(|_| can_follow && !is_unversioned);
     let Some(rack) = is_named.then_some(request.rack_id).or(inferred) else { return };
     prefer_rack(node, rack, &mut pending.items);
     serve_returned(&mut client.inferred.redirected, &mut pending.items);
@@ -157,6 +163,12 @@ fn prefer_rack(node: &NodeContext, rack: &str, items: &mut [Item]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_java_client_without_a_version_may_be_too_old() {
+        assert!(may_be_too_old(JAVA_SOFTWARE, "unknown"));
+        assert!(!may_be_too_old(JAVA_SOFTWARE, "4.0.0-SNAPSHOT") && !may_be_too_old("karafka", "v2.4.0"));
+    }
 
     #[test]
     fn only_the_releases_that_stay_with_a_follower_are_too_old() {

@@ -22,9 +22,9 @@ impl Security {
         tokio::join!(self.watch_files(), self.fetch_missing_keys());
     }
 
-    /// Returns once every listener has its identity provider's keys.
+    /// Returns if no listener has an identity provider. A provider can withdraw all its keys at any time.
     async fn fetch_missing_keys(&self) {
-        while !self.missing_key_sets().is_empty() {
+        while self.listeners().any(|(_, loaded)| loaded.validator().is_some()) {
             for (listener, loaded) in self.listeners() {
                 let Some(validator) = loaded.validator().cloned() else { continue };
                 let Some(error) = validator.missing_keys() else { continue };
@@ -38,7 +38,7 @@ impl Security {
         }
     }
 
-    /// The listeners that have never fetched their identity provider's keys, each with the last error.
+    /// The listeners that lack their identity provider's keys, each with the last error.
     pub(crate) fn missing_key_sets(&self) -> BTreeMap<String, String> {
         self.listeners().filter_map(|(name, loaded)| Some((name.to_owned(), loaded.validator()?.missing_keys()?))).collect_by_insert()
     }

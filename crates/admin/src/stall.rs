@@ -78,10 +78,18 @@ pub fn causes(group: &Observed, transactions: Vec<(TopicPartition, Cause)>) -> V
         let detail = "The group is reassigning partitions. If this lasts, a member is not polling, or members keep joining and leaving.";
         causes.push(Cause::new("Rebalancing", detail));
     }
+    if group.state == "NotReady" {
+        let detail = "A topic of the topology is missing, or has the wrong number of partitions. The application's log names it.";
+        causes.push(Cause::new("Not ready", detail));
+    }
     let left = left_topics(group);
+    let unowned = unowned_partitions(group);
     let is_blocked = |partition: &TopicPartition| transactions.iter().any(|(blocked, _)| blocked == partition);
     let stuck = group.partitions.iter().filter(|(_, it)| it.is_stuck && it.is_behind && !it.lacks_commit()).map(|(partition, _)| partition);
-    let stuck = stuck.filter(|partition| !left.contains(partition.topic()) && !is_blocked(partition)).cloned().collect();
+    let stuck = stuck
+        .filter(|partition| !left.contains(partition.topic()) && !unowned.contains(partition) && !is_blocked(partition))
+        .cloned()
+        .collect();
     let not_committing = not_committing(group, stuck).filter(|_| causes.is_empty());
     causes.extend(transactions.into_iter().take(MAX_NAMED).map(|(_, cause)| cause));
     causes.extend(not_committing);
@@ -91,6 +99,10 @@ pub fn causes(group: &Observed, transactions: Vec<(TopicPartition, Cause)>) -> V
              `milena group delete-offsets GROUP --topic TOPIC`."
         );
         causes.push(Cause::new("Unread topic", detail));
+    }
+    if let Some(partitions) = list(unowned.iter().map(ToString::to_string).collect()) {
+        let detail = format!("No member has {partitions}. Clients notice added partitions at their next metadata refresh or rebalance.");
+        causes.push(Cause::new("No owner", detail));
     }
     // A healthy member that has started at the end has no commit either.
     if let Some(uncommitted) = named(group, |it| it.lacks_commit() && group.is_empty) {
@@ -158,6 +170,14 @@ fn left_topics(group: &Observed) -> BTreeSet<&str> {
     &topics_with(|it| it.is_behind) - &assigned
 }
 
+/// The partitions that no member of a stable group has, in the topics that its members read.
+fn unowned_partitions(group: &Observed) -> BTreeSet<&TopicPartition> {
+    let (owned, unowned): (Vec<_>, Vec<_>) = group.partitions.iter().partition(|(_, standing)| standing.has_owner);
+    let read = BTreeSet::from_iter(owned.into_iter().map(|(partition, _)| partition.topic()));
+    let is_settled = group.state == "Stable" && !group.is_share;
+    unowned.into_iter().map(|(partition, _)| partition).filter(|partition| is_settled && read.contains(partition.topic())).collect()
+}
+
 /// Lists the partitions for which `condition` holds, if there are any.
 fn named(group: &Observed, condition: impl Fn(&Standing) -> bool) -> Option<String> {
     list(group.partitions.iter().filter(|(_, standing)| condition(standing)).map(|(name, _)| name.to_string()).collect())
@@ -193,6 +213,14 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn an_added_partition_without_an_owner_is_named_and_is_no_stall() {
+        let owned = Standing { has_owner: true, ..Standing::default() };
+        let partitions = [(TopicPartition::new("orders", 0), owned), (TopicPartition::new("orders", 1), stuck())].into();
+        let found = causes(&Observed { state: "Stable".to_owned(), partitions, ..Observed::default() }, vec![]);
+        assert!(matches!(&found[..], [only] if only.detail.starts_with("No member has orders-1.")), "{found:?}");
     }
 
     #[test]

@@ -94,7 +94,8 @@ pub async fn run(admin: &Admin, seek: &Seek, cancelled: impl Future<Output = ()>
     let mut status = coordinator.open(Action::Begin(named(seek.destinations.keys())?)).await?;
     let partitions = seek.destinations.keys().map(|partition| (partition.clone(), Move::default())).collect();
     let report = Report { partitions, removed: Vec::new(), problem: None };
-    let mut run = Run { coordinator, seek, report, deadline: Instant::now() + seek.timeout, awaited_since: BTreeMap::new() };
+    let mut run =
+        Run { coordinator, seek, report, deadline: Instant::now() + seek.timeout, awaited_since: BTreeMap::new(), last_late: Vec::new() };
     let mut cancelled = pin!(cancelled);
     let problem = loop {
         let prepared = tokio::select! {
@@ -187,6 +188,8 @@ struct Run<'a> {
     deadline: Instant,
     /// By member ID, for the members that every poll since then has named.
     awaited_since: BTreeMap<String, Instant>,
+    /// The members that were late most recently. The group's own rebalance timeout may have removed them since.
+    last_late: Vec<Member>,
 }
 
 impl Run<'_> {
@@ -212,16 +215,19 @@ impl Run<'_> {
         let now = Instant::now();
         let since = |member: &Member| (member.member_id.clone(), self.awaited_since.get(&member.member_id).copied().unwrap_or(now));
         self.awaited_since = members.iter().map(since).collect();
+        // A healthy member is awaited too, from the start of each rebalance until its next heartbeat.
+        let is_late = |member: &&Member| now - self.awaited_since[&member.member_id] >= self.seek.timeout / 2;
+        let late = Vec::from_iter(members.iter().filter(is_late).cloned());
+        if !late.is_empty() {
+            self.last_late.clone_from(&late);
+        }
         if now < self.deadline {
             sleep(POLL_INTERVAL).await;
             return Ok(());
         }
-        // A healthy member is awaited too, from the start of each rebalance until its next heartbeat.
-        let is_late = |member: &&Member| now - self.awaited_since[&member.member_id] >= self.seek.timeout / 2;
-        let late = Vec::from_iter(members.iter().filter(is_late).cloned());
         if late.is_empty() || !self.seek.removes_late || !self.report.removed.is_empty() {
             let in_transactions = in_transactions.into_iter().map(from_the_wire).collect();
-            return Err(Problem::Late { members: late, in_transactions, after: self.seek.timeout });
+            return Err(Problem::Late { members: std::mem::take(&mut self.last_late), in_transactions, after: self.seek.timeout });
         }
         for member in late {
             match self.coordinator.admin.remove_member(&self.seek.group, &member.member_id).await {
@@ -229,6 +235,7 @@ impl Run<'_> {
                 Ok(()) | Err(_) => self.report.removed.push(member),
             }
         }
+        self.last_late.clear();
         self.deadline = Instant::now() + self.seek.timeout;
         Ok(())
     }

@@ -64,6 +64,41 @@ pub struct StreamsTasks {
     pub warmup: BTreeMap<String, Vec<i32>>,
 }
 
+impl StreamsGroupDescription {
+    /// The group with the input partitions of each member's active tasks, for the tools that explain a lag.
+    #[doc(hidden)]
+    pub fn to_consumer_group(&self) -> super::GroupDescription {
+        let member = |member: &StreamsGroupMember| super::GroupMember {
+            id: member.id.clone(),
+            instance_id: None,
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            assignment: self.subtopologies.iter().flat_map(|subtopology| subtopology.inputs(&member.assignment)).collect(),
+            target_assignment: None,
+            epoch: Some(member.epoch),
+            upgraded: None,
+        };
+        super::GroupDescription {
+            id: self.id.clone(),
+            group_type: "Streams".to_owned(),
+            state: self.state.clone(),
+            assignor: String::new(),
+            coordinator: self.coordinator.clone(),
+            epoch: Some(self.epoch),
+            target_assignment_epoch: Some(self.target_assignment_epoch),
+            members: self.members.iter().map(member).collect(),
+        }
+    }
+}
+
+impl StreamsSubtopology {
+    fn inputs(&self, tasks: &StreamsTasks) -> Vec<crate::TopicPartition> {
+        let topics = || self.source_topics.iter().chain(&self.repartition_source_topics);
+        let indexes = tasks.active.get(&self.id).into_iter().flatten();
+        indexes.flat_map(|index| topics().map(|topic| crate::TopicPartition::new(topic.as_str(), *index))).collect()
+    }
+}
+
 impl Admin {
     /// Describes the group of an application with `group.protocol=streams`. An unknown group, or one of another type, is the error
     /// `GROUP_ID_NOT_FOUND`.

@@ -89,7 +89,11 @@ pub(super) fn print(group: &GroupDescription, lag: &GroupLag, causes: &[Cause], 
         if let Some((partition, offset)) = cause.stuck.first().and_then(|it| Some((it, lag.partitions.get(it)?.committed?))) {
             let (topic, index) = (partition.topic(), partition.partition());
             outln!(context, "  To see the next record: milena consume {topic} -p {index} -o {offset} -n 1 --fields offset,key,value");
-            outln!(context, "  If the application fails at it: milena group seek GROUP --topics {topic}:{index} --skip OFFSET --live");
+            // A streams group refuses a live seek, because its state would not match.
+            if group.group_type != "Streams" {
+                outln!(context, "  If the application fails at it: milena group seek GROUP --topics {topic}:{index} --skip OFFSET --live");
+                outln!(context, "  If it still fails at a record that you have skipped, restart it instead.");
+            }
         }
     }
     let now_ms = now_ms();

@@ -43,9 +43,10 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     let (mut documents, mut missing) = (Vec::new(), 0);
     let has_offsets = !arguments.members && arguments.state.is_none();
     let is_plain = arguments.verbose || arguments.output.is_given();
-    let is_overview = has_offsets && (context.extension::<Extension>()?.wide || context.is_for_person() && !is_plain);
+    let extension: Extension = context.extension()?;
+    let is_overview = has_offsets && (extension.wide || context.is_for_person() && !is_plain);
     let explains = is_overview || arguments.lag_seconds && arguments.output.is_json() && context.mode == Mode::Milena;
-    let samples = if explains { Some(Samples::take(admin, groups).await) } else { None };
+    let samples = if explains && !extension.no_causes { Some(Samples::take(admin, groups).await) } else { None };
     for id in groups {
         let described = admin.describe_group(id).await;
         let is_unknown = described.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound));
@@ -56,7 +57,8 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
             crate::commands::share_groups::describe::print_overview(admin, &group, context).await?;
             continue;
         }
-        let group = match described {
+        let streams = if is_overview && is_unknown { admin.describe_streams_group(id).await.ok() } else { None };
+        let group = match streams.map_or(described, |group| Ok(group.to_consumer_group())) {
             Err(error) if groups.len() > 1 && error.code() == Some(ErrorCode::GroupIdNotFound) => {
                 context.problem(format!("\nError: cannot describe group '{id}': {}", context.explain(&error)));
                 missing += 1;
@@ -73,8 +75,8 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
             if arguments.lag_seconds || is_overview || arguments.output.is_json() {
                 lag.add_backlogs(admin, if arguments.lag_seconds { LAG_TIMEOUT } else { OVERVIEW_LAG_TIMEOUT }).await;
             }
-            if let Some(samples) = samples.as_ref().filter(|_| is_overview) {
-                print_overview(admin, &group, &lag, samples, context).await?;
+            if is_overview {
+                print_overview(admin, &group, &lag, samples.as_ref(), context).await?;
                 continue;
             }
             warn_of_omissions(id, group.members.len(), &lag, context);
@@ -99,11 +101,19 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     if missing == 0 { Ok(()) } else { Err(Failure::Partial(format!("{} not found", part_was(missing, groups.len(), "group")))) }
 }
 
-async fn print_overview(admin: &Admin, group: &GroupDescription, lag: &GroupLag, samples: &Samples, context: &mut Context) -> Result<()> {
+async fn print_overview(
+    admin: &Admin,
+    group: &GroupDescription,
+    lag: &GroupLag,
+    samples: Option<&Samples>,
+    context: &mut Context,
+) -> Result<()> {
     overview::print(group, lag, context);
     // The causes may take a few seconds.
     context.flush()?;
-    causes::print(group, lag, &samples.causes(admin, group, lag).await?, context);
+    if let Some(samples) = samples {
+        causes::print(group, lag, &samples.causes(admin, group, lag).await?, context);
+    }
     let rebalances = rebalances::load(admin, group, context).await;
     rebalances::print(group, &rebalances.unwrap_or_default(), context);
     Ok(())

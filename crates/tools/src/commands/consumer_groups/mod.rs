@@ -107,6 +107,9 @@ struct Extension {
     /// Print the totals and the lag in time, as on a terminal.
     #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets", "members", "state", "verbose", "output"])]
     wide: bool,
+    /// Omit the causes of a stall. Finding them takes up to 7 s for a group that is behind.
+    #[arg(long, conflicts_with_all = ["list", "delete", "reset_offsets", "delete_offsets", "members", "state"])]
+    no_causes: bool,
 }
 
 pub(crate) fn extend(command: clap::Command) -> clap::Command {

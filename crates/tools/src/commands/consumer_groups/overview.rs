@@ -52,7 +52,7 @@ pub(super) fn print(group: &GroupDescription, lag: &GroupLag, context: &mut Cont
     }
     table.print_spaced(context);
     outln!(context);
-    if is_bound {
+    if lag.partitions.iter().any(|(partition, own)| is_upper_bound(own, members) && owners.contains_key(partition)) {
         outln!(context, "Without a committed offset, a member may have started at the end, or be stuck at the first record.");
     } else if lag.partitions.values().any(|own| own.committed.is_none() && own.records() != Some(0)) {
         outln!(context, "A partition without a committed offset counts from its first record.");

@@ -163,13 +163,14 @@ async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, cont
     }
     let is_skip = seek.destinations.values().any(|destination| matches!(destination, Destination::Past(_)));
     if is_skip && report.partitions.values().all(|own| own.outcome == Outcome::Moved && own.released == own.offset) {
-        context.note("The group had already committed that record, so the seek has only made it continue from its commit.");
+        context.note("The group had already committed that record, so its offset has not changed.");
     }
     for member in &report.removed {
         context.warn(format!("{member} was removed; if it still runs, restart it, because it may keep and commit its old position"));
     }
     let Some(problem) = &report.problem else {
         warn_of_unread(&report, context);
+        advise_restart(&report, is_json, context);
         return Ok(());
     };
     if pauses && matches!(problem, Problem::Late { members, .. } if !members.is_empty()) {
@@ -181,6 +182,23 @@ async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, cont
     }
     interruption?;
     Err(if matches!(problem, Problem::Unconfirmed | Problem::NotReceived(_)) { Failure::Unchecked(text) } else { Failure::Rejected(text) })
+}
+
+/// Some clients finish a rebalance while their handler still holds a record, and the coordinator cannot see that.
+fn advise_restart(report: &Report, is_json: bool, context: &mut Context) {
+    let receivers = report.partitions.values().filter_map(|own| own.receiver.as_ref());
+    let clients = BTreeSet::from_iter(receivers.map(|member| format!("{} on {}", untrusted_cell(&member.client_id), member.host)));
+    let subject = match clients.first() {
+        Some(client) if clients.len() == 1 => client,
+        Some(_) => "a client",
+        None => return,
+    };
+    let advice = format!("The new position is stored. If {subject} does not go on, restart it; do not move the group again.");
+    if is_json {
+        context.note(advice);
+    } else {
+        outln!(context, "\n{advice}");
+    }
 }
 
 /// A complete seek has a receiver for each partition that a member subscribes to. Any other topic may have been named by mistake.

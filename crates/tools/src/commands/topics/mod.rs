@@ -60,7 +60,7 @@ pub(crate) struct Arguments {
     /// Describe the topic with this id.
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     topic_id: Option<String>,
-    /// The total number of partitions [default: the broker's num.partitions].
+    /// The total number of partitions. Without it, a new topic gets the broker's num.partitions.
     #[arg(long, value_name = "COUNT")]
     partitions: Option<String>,
     /// The number of replicas of each partition [default: the broker's default.replication.factor].
@@ -208,6 +208,9 @@ async fn alter(arguments: &Arguments, admin: &Admin, names: &[String], context: 
     if context.is_for_person() {
         names.iter().for_each(|name| context.note(format!("Topic {name} now has {total} partitions.")));
     }
+    if context.mode != Mode::Kafka {
+        context.note(KEYS_MOVE);
+    }
     Ok(())
 }
 
@@ -277,6 +280,8 @@ async fn create(name: &str, model: Option<&Model>, arguments: &Arguments, admin:
     }
     Ok(())
 }
+
+const KEYS_MOVE: &str = "Keys now go to other partitions, so a group that is behind can receive a key's new records before its old ones.";
 
 async fn add_partitions(total: i32, arguments: &Arguments, admin: &Admin, names: &[String]) -> Result<()> {
     let assignment = arguments.replica_assignment.as_deref().map(assignment).transpose()?;

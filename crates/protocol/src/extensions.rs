@@ -92,6 +92,8 @@ fields! {
     COMPACTED_EPOCHS: "Fetch response to a follower, per partition", 10_003, "0.8.0", "The leader epochs that begin in the compacted records, in the format of `leader-epoch-checkpoint`";
     MARKED_TOPIC: "WriteTxnMarkers, per topic", 10_000, "0.4.0", "The topic's ID";
     REUSED_FROM: "ReadShareGroupState, per partition", 10_000, "0.2.0", "The earlier use of a group's name";
+    ADDED_AT: "A partition in the metadata log", 10_000, "0.11.0", "When the partition was added to an existing topic";
+    SETTLED_PARTITIONS: "An offset in `__consumer_offsets`", 10_000, "0.11.0", "The number of partitions in which the group is not owed offset 0";
 }
 
 const fn request(name: &'static str, purpose: &'static str, permission: &'static str) -> Request {

@@ -49,6 +49,7 @@ def accelerated(rules: str) -> str:
         return int(match[1]) * UNIT_SECONDS[match[2]] // 60
 
     rules = re.sub(r"\[(\d+)([mhd])\]", lambda match: f"[{min(max(seconds(match), 10), 30)}s]", rules)
+    rules = re.sub(r"offset (\d+)([mhd])", lambda match: f"offset {min(max(seconds(match), 10), 30)}s", rules)
     return re.sub(r"for: (\d+)([mhd])", lambda match: f"for: {min(seconds(match), 10)}s", rules)
 
 

@@ -15,7 +15,7 @@
 //! - B4: a shard that nobody waits on sleeps without a timer, but for the one of retention.
 //!
 //! Reading order: this file, `machine`, `shards`, `shard`, `load`, `outbox`, `groups`, then `transactions`, `verification`, `markers`,
-//! `batcher`, then `share_state` and `queues`.
+//! `batcher`, then `share_state`, `share_work` and `queues`.
 
 mod batcher;
 mod groups;
@@ -28,13 +28,14 @@ pub(crate) mod queues;
 mod shard;
 mod shards;
 pub(crate) mod share_state;
+pub(crate) mod share_work;
 pub(crate) mod transactions;
 pub(crate) mod verification;
 
 use std::sync::Arc;
 
 use milena_config::BrokerConfig;
-use milena_engine::group::{ASSIGNORS, ConsumerOptions, DroppedTopic, GroupShard, Migration, Options, TopicName};
+use milena_engine::group::{ASSIGNORS, ConsumerOptions, DroppedTopic, GroupShard, Migration, Options, Request, TopicName};
 use milena_engine::metadata::{Delta, Image};
 use milena_engine::transaction::TransactionShard;
 use milena_engine::types::PartitionIndex;
@@ -115,6 +116,9 @@ impl Coordinator {
             self.shards().iter().for_each(|shard| shard.drop_topics(&dropped));
             self.share_state.drop_deleted_topics();
         }
+        if has_added_partition(image, delta) {
+            self.shards().iter().for_each(|shard| shard.notify(Request::PartitionsAdded));
+        }
         if !delta.topics.is_empty() || !dropped.is_empty() || !delta.configs.is_empty() {
             self.queues.recheck();
         }
@@ -141,6 +145,12 @@ impl Coordinator {
         self.transactions.ended().await;
         self.share_state.shards.ended().await;
     }
+}
+
+/// Also true for any later change of such a partition, which `delta` does not tell from its creation.
+fn has_added_partition(image: &Image, delta: &Delta) -> bool {
+    let last_changed = delta.topics.iter().filter_map(|(id, indexes)| image.topic_by_id(*id)?.partitions.get(indexes.last()?));
+    last_changed.into_iter().any(|partition| partition.added_at.is_some())
 }
 
 /// The partition that holds the state of a group or transactional ID (rules 56, 131).

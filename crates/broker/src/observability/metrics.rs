@@ -372,6 +372,8 @@ metrics! {
     share_partition_waiting: Series<Numbers, ByGroupPartition> = "milena_share_partition_waiting_records";
     /// Records of a partition that a member of a share group would get if it asked. Reported by the leader, even without consumers.
     share_partition_due: Series<Numbers, ByGroupPartition> = "milena_share_partition_due_records";
+    /// Records of a partition that a share group has rejected, or that ran out of deliveries, with or without a dead-letter topic. Reported by the leader.
+    share_partition_given_up: Series<Counts, ByGroupPartition> = "milena_share_partition_given_up_records_total";
     /// How long the oldest of the due records has been due; 0 without any. Absent while it is unknown.
     share_partition_due_age: Series<Numbers, ByGroupPartition> = "milena_share_partition_due_seconds";
 

@@ -113,6 +113,9 @@ options! { MILENA_ROWS:
     /// A file of certificate revocation lists, in PEM or DER. If it is set, every CA in a peer's chain needs a current list there. The file
     /// is reloaded when it changes. It takes a listener prefix, and an empty value turns the check off for that listener.
     SSL_CRL_LOCATION: string "milena.ssl.crl.location" = null, Any, Medium, ReadOnly, Works, own;
+    /// Whether a group that has read a topic gets offset 0 in the partitions that are added to it. With `false`, the members' own
+    /// `auto.offset.reset` applies there, as in Kafka, so they can skip the first records.
+    ADDED_PARTITIONS_FROM_START: boolean "milena.added.partitions.from.start" = "true", Any, Medium, ClusterWide, Works, own;
     /// How long a deleted topic is held, so that `milena topics undelete` can bring it back. 0 erases topics at once. Without a value it is
     /// one day in a cluster that was created by a release with this option, and 0 in an upgraded one. The active controller's value applies.
     UNDELETE_MS: long "milena.undelete.ms" = null, AtLeast(0), High, ClusterWide, Works, own;

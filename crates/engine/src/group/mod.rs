@@ -14,9 +14,9 @@
 //! - G4: an assignment reaches a member only after it was recorded, and only the one that this generation's leader sent.
 //! - G5: the leader, if there is one, is a member; the instances are exactly those of the static members.
 //! - G6: a heartbeat makes no record.
-//! - G7: a group without members and without a wait arms no timer but the shard's own: for retention, and for deletions that are under way.
+//! - G7: a group without members and without a wait arms no timer but the shard's own: for retention, and for deletions and sweeps that are under way.
 //!
-//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `streams` and its folder, `offsets`, `seek`, `hold`, `delete`, `describe`, `watch`, `start_over`, `timers`.
+//! Reading order: `request`, `records`, `shard`, `classic` and its folder (`member`, `join`, `sync`, `heartbeat`, `leave`), `consumer` and its folder, `streams` and its folder, `offsets`, `growth`, `seek`, `hold`, `delete`, `describe`, `watch`, `start_over`, `timers`.
 //!
 //! Source: KIP-848 and, of classic groups, KIP-62, 134, 211, 345, 394, 429, 559, 814; semantics rules 45-56, 104-106, 114.
 
@@ -25,6 +25,7 @@ mod classic;
 mod consumer;
 mod delete;
 mod describe;
+mod growth;
 mod hold;
 mod names;
 mod offsets;

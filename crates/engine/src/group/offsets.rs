@@ -13,6 +13,7 @@ use super::classic::{ClassicGroup, State};
 use super::consumer::ConsumerGroup;
 use super::consumer::member::Member;
 use super::delete::{Piece, remove, tombstone};
+use super::growth::START;
 use super::records::{CommittedOffset, Record};
 use super::request::{CommitOffsets, CommitPartition, DeleteOffsets, DroppedTopic};
 use super::shard::{Decision, Group, GroupShard};
@@ -150,6 +151,14 @@ impl Offsets {
         self.committed.get(topic)?.get(&partition).map(|committed| &committed.value)
     }
 
+    pub(super) fn topics(&self) -> impl Iterator<Item = &TopicName> {
+        self.visible().map(|(topic, _)| topic)
+    }
+
+    pub(super) fn in_topic<'a>(&'a self, topic: &TopicName) -> impl Iterator<Item = (PartitionIndex, &'a CommittedOffset)> + use<'a> {
+        self.committed.get(topic).into_iter().flatten().map(|(index, committed)| (*index, &committed.value))
+    }
+
     /// The offsets of a topic that has been undeleted, while they have not moved to its name yet.
     fn of_undeleted(&self, topic: TopicId) -> Option<&BTreeMap<PartitionIndex, Committed>> {
         let has_held = self.committed.last_key_value().is_some_and(|(name, _)| is_held_name(name.as_str()));
@@ -189,7 +198,9 @@ impl GroupShard {
         let is_asked = |id: TopicId| id == TopicId::NONE || topic.1 == TopicId::NONE || id == topic.1;
         let is_renamed = |id: TopicId| self.image.topic_or_held(id).is_some_and(|known| *known.name != *topic.0.as_str());
         let found = offsets.get(topic.0, partition).filter(|value| is_asked(value.topic_id) && !is_renamed(value.topic_id));
-        Ok(found.or_else(|| Some(&offsets.of_undeleted(self.id_of(topic)?)?.get(&partition)?.value)))
+        let found = found.or_else(|| Some(&offsets.of_undeleted(self.id_of(topic)?)?.get(&partition)?.value));
+        let is_live = || self.id_of(topic) == self.id_of((topic.0, TopicId::NONE));
+        Ok(found.or_else(|| (self.is_owed_start(group, topic.0, partition) && is_live()).then_some(&START)))
     }
 
     /// Whether the shard has followed the latest undelete of `topic`. Until then it would not find the topic's offsets.
@@ -218,7 +229,8 @@ impl GroupShard {
         let undeleted = self.id_of(topic).and_then(|id| offsets.of_undeleted(id));
         let by = || std::iter::once(&offsets.committed).chain(offsets.pending.values()).filter_map(|by| by.get(topic.0)).chain(undeleted);
         if by().map(BTreeMap::len).sum::<usize>() < partitions.len() {
-            let known: BTreeSet<PartitionIndex> = by().flat_map(|partitions| partitions.keys().copied()).collect();
+            let known: BTreeSet<PartitionIndex> =
+                by().flat_map(|partitions| partitions.keys().copied()).chain(self.owed_starts(group, topic.0)).collect();
             return known.intersection(partitions).filter_map(found).collect();
         }
         partitions.iter().filter_map(found).collect()
@@ -283,6 +295,8 @@ impl GroupShard {
 
     pub(super) fn commit_offsets(&mut self, now: Now, ask: CommitOffsets, by: Committer, decision: &mut Decision) {
         let waiter = ask.waiter;
+        let settled = self.settled_by(&ask.group, &ask.partitions);
+        self.sweep_if_unsettled(now, &settled);
         let member = match self.groups.get(&ask.group).and_then(|group| group.consumer.as_ref()) {
             Some(_) if by == Committer::Transaction && !names_member(&ask) => Ok(None),
             Some(consumer) => consumer.may_commit(&ask),
@@ -298,7 +312,7 @@ impl GroupShard {
             if by == Committer::Consumer && self.is_dropping_topics() {
                 decision.records.extend(sound().filter_map(|partition| self.displaced_by(&ask.group, partition)));
             }
-            decision.records.extend(sound().map(|partition| offset_record(now, &ask.group, ask.retention, partition)));
+            decision.records.extend(sound().map(|partition| offset_record(now, &ask.group, ask.retention, partition, &settled)));
             Ok(results)
         });
         decision.replies.push((waiter, Reply::CommitOffsets(reply)));
@@ -308,12 +322,13 @@ impl GroupShard {
         if self.groups.get(&ask.group).is_none_or(Group::is_share) || self.offsets_of(&ask.group).is_none() {
             return decision.replies.push((ask.waiter, Reply::CommitOffsets(Err(CommitError::Dead))));
         }
+        let settled = self.settled_by(&ask.group, &ask.partitions);
         let mut results = Vec::new();
         for (partition, expected) in ask.partitions.iter().zip(expected) {
             let own = self.fetch_offset(&ask.group, (&partition.topic, partition.topic_id), partition.partition, Stability::Required);
             let result = self.may_commit_partition(partition);
             if result.is_ok() && own.is_ok_and(|own| own.map(|own| own.offset) == *expected) {
-                decision.records.push(offset_record(now, &ask.group, ask.retention, partition));
+                decision.records.push(offset_record(now, &ask.group, ask.retention, partition, &settled));
             }
             results.push(result);
         }
@@ -330,7 +345,8 @@ impl GroupShard {
     ) -> Result<(), CommitPartitionError> {
         partitions.iter().try_for_each(|partition| self.may_commit_partition(partition))?;
         decision.records.extend(partitions.iter().filter_map(|partition| self.displaced_by(group, partition)));
-        decision.records.extend(partitions.iter().map(|partition| offset_record(now, group, None, partition)));
+        let settled = self.settled_by(group, partitions);
+        decision.records.extend(partitions.iter().map(|partition| offset_record(now, group, None, partition, &settled)));
         Ok(())
     }
 
@@ -396,17 +412,20 @@ impl GroupShard {
     pub(super) fn delete_offsets(&mut self, ask: DeleteOffsets, decision: &mut Decision) {
         let result = self.may_delete_offsets(&ask.group).map(|group| {
             // Names come more than once, and whether a topic is read is asked of every member.
-            let (mut read, mut gone) = (BTreeMap::new(), BTreeSet::new());
+            let mut read = BTreeMap::new();
+            let mut gone: BTreeMap<TopicName, BTreeSet<PartitionIndex>> = BTreeMap::new();
             let mut delete = |(topic, partition): &(TopicName, PartitionIndex)| {
                 if *read.entry(topic.clone()).or_insert_with(|| group.is_reading(topic)) {
                     return Err(DeletePartitionError::Subscribed(topic.clone()));
                 }
-                if group.offsets.has(topic, *partition) && gone.insert((topic.clone(), *partition)) {
+                if gone.entry(topic.clone()).or_default().insert(*partition) && group.offsets.has(topic, *partition) {
                     decision.records.push(tombstone(&ask.group, topic, *partition));
                 }
                 Ok(())
             };
-            ask.partitions.iter().map(&mut delete).collect()
+            let results = ask.partitions.iter().map(&mut delete).collect();
+            decision.records.extend(gone.iter().filter_map(|(topic, deleted)| self.settle_deletion(&ask.group, topic, deleted)));
+            results
         });
         decision.replies.push((ask.waiter, Reply::DeleteOffsets(result)));
     }
@@ -482,7 +501,13 @@ fn holds(member: &Member, asked: i32, partition: &CommitPartition) -> Result<(),
     }
 }
 
-fn offset_record(now: Now, group: &GroupId, retention: Option<Duration>, partition: &CommitPartition) -> Record {
+fn offset_record(
+    now: Now,
+    group: &GroupId,
+    retention: Option<Duration>,
+    partition: &CommitPartition,
+    settled: &BTreeMap<TopicName, i32>,
+) -> Record {
     let value = CommittedOffset {
         offset: partition.offset,
         leader_epoch: partition.leader_epoch,
@@ -490,7 +515,9 @@ fn offset_record(now: Now, group: &GroupId, retention: Option<Duration>, partiti
         committed_at: now.wall,
         expires_at: retention.map(|retention| now.wall.plus(retention)),
         topic_id: partition.topic_id,
+        settled_partitions: 0,
     };
+    let value = value.settling(settled.get(&partition.topic).copied().unwrap_or(0));
     Record::Offset { group: group.clone(), topic: partition.topic.clone(), partition: partition.partition, value: Some(value) }
 }
 

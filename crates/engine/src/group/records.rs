@@ -10,6 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_protocol::extensions::SETTLED_PARTITIONS;
 use milena_protocol::records::consumer_offsets::consumer_group_metadata_key::ConsumerGroupMetadataKey;
 use milena_protocol::records::consumer_offsets::group_metadata_key::GroupMetadataKey;
 use milena_protocol::records::consumer_offsets::group_metadata_value::{GroupMetadataValue, MemberMetadata};
@@ -71,6 +72,8 @@ pub struct CommittedOffset {
     pub expires_at: Option<Timestamp>,
     /// None in commits of before Kafka 4.2.
     pub topic_id: TopicId,
+    /// The group was owed no offset 0 in this many partitions of the topic (`growth`). 0 if the topic has never grown, and with `expires_at`.
+    pub settled_partitions: i32,
 }
 
 /// A classic group as its record has it: Empty without members, Stable with.
@@ -202,6 +205,7 @@ impl Record {
 
 impl CommittedOffset {
     fn to_stored(&self) -> OffsetCommitValue {
+        let settled = (self.settled_partitions > 0).then(|| SETTLED_PARTITIONS.with(self.settled_partitions.to_be_bytes().to_vec()));
         OffsetCommitValue {
             offset: self.offset.get(),
             leader_epoch: self.leader_epoch.get(),
@@ -209,11 +213,12 @@ impl CommittedOffset {
             commit_timestamp: self.committed_at.get(),
             expire_timestamp: self.expires_at.unwrap_or(Timestamp::NONE).get(),
             topic_id: Uuid(self.topic_id.0),
-            ..OffsetCommitValue::default()
+            unknown_tagged_fields: settled.into_iter().collect(),
         }
     }
 
     fn from_stored(value: OffsetCommitValue) -> Self {
+        let settled = SETTLED_PARTITIONS.find(&value.unknown_tagged_fields).and_then(|bytes| bytes.first_chunk().copied());
         Self {
             offset: Offset(value.offset),
             leader_epoch: LeaderEpoch(value.leader_epoch),
@@ -221,6 +226,7 @@ impl CommittedOffset {
             committed_at: Timestamp(value.commit_timestamp),
             expires_at: known(value.expire_timestamp),
             topic_id: TopicId(value.topic_id.0),
+            settled_partitions: settled.map_or(0, i32::from_be_bytes),
         }
     }
 }
@@ -331,6 +337,7 @@ mod tests {
 
     fn offset(expires_at: Option<Timestamp>) -> Record {
         let value = CommittedOffset {
+            settled_partitions: 0,
             offset: Offset(7),
             leader_epoch: LeaderEpoch(if expires_at.is_some() { -1 } else { 3 }),
             metadata: "note".into(),

@@ -28,6 +28,8 @@ pub enum Request {
     DeleteGroup(DeleteGroup),
     /// Topics that exist no more: what groups have committed for them goes too. Nobody waits for it.
     DropTopics(Vec<DroppedTopic>),
+    /// A topic may have grown. Nobody waits for it.
+    PartitionsAdded,
     Share(super::share::ShareRequest),
     StreamsHeartbeat(super::streams::Heartbeat),
     /// A join or a leave with the reason that its client gave (KIP-800).

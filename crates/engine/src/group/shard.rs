@@ -14,6 +14,7 @@ use super::consumer::migrate::{self, Downgraded};
 use super::consumer::sessions::Sessions;
 use super::consumer::{ConsumerGroup, ConsumerState, Draft};
 use super::delete::Deletions;
+use super::growth::Sweep;
 use super::names::NAME_MAX;
 use super::offsets::{Committer, Expiry, Offsets, OpenTransactions};
 use super::records::{Record, StoredGroup, Written};
@@ -57,6 +58,7 @@ pub struct GroupShard {
     /// Where a look for expired offsets goes on, when it was too much for one decision.
     pub(super) retention_next: Option<GroupId>,
     pub(super) deletions: Deletions,
+    pub(super) sweep: Sweep,
 }
 
 /// What is known of one group id.
@@ -136,6 +138,7 @@ impl GroupShard {
             retention: None,
             retention_next: None,
             deletions: Deletions::default(),
+            sweep: Sweep::default(),
         }
     }
 
@@ -220,6 +223,7 @@ impl GroupShard {
             self.resume(now, &id, &mut decision);
         }
         self.arm_retention(now);
+        self.sweep_if_owed(now);
         decision
     }
 
@@ -263,6 +267,7 @@ impl GroupShard {
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
+            Request::PartitionsAdded => self.begin_sweep(now),
             Request::Share(request) => self.decide_share(now, request, &mut decision),
             Request::StreamsHeartbeat(request) => self.streams_heartbeat(now, &request, &mut decision),
         }
@@ -307,6 +312,10 @@ impl GroupShard {
                     self.retention = None;
                     self.expire_offsets(now, &mut decision);
                     // One look at a time.
+                    return decision;
+                }
+                Timer::AddedPartitions => {
+                    self.store_starts(now, &mut decision);
                     return decision;
                 }
                 Timer::Deletions => {

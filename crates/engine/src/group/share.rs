@@ -47,6 +47,8 @@ pub enum ShareOperation {
     BeginReset(Topics),
     /// Prepares to delete the state of these topics, or of all.
     BeginDelete(Option<BTreeSet<TopicId>>),
+    /// Prepares to initialize the partitions that were added to the topics that have state.
+    BeginAdded,
     /// Reports the part of a [`StateWork`] that has succeeded.
     Completed(StateWork),
 }
@@ -223,12 +225,19 @@ impl GroupShard {
         group.share.as_deref().ok_or_else(|| ShareGroupError::OtherKind(id.clone()))
     }
 
+    /// The share groups that need [`ShareOperation::BeginAdded`] by the metadata in `image`.
+    pub fn share_groups_with_added_partitions(&self, image: &Image) -> Vec<GroupId> {
+        let has_added = |share: &ShareGroup| !share.topics.added_partitions(image).is_empty();
+        self.groups.iter().filter(|(_, group)| group.share.as_deref().is_some_and(has_added)).map(|(id, _)| id.clone()).collect()
+    }
+
     pub(super) fn decide_share(&mut self, now: Now, ShareRequest { waiter, group, operation }: ShareRequest, decision: &mut Decision) {
         let result = self.may_decide_share(&group, &operation).and_then(|()| {
             self.with_share(now, &group, decision, |draft| match operation {
                 ShareOperation::Heartbeat(heartbeat) => draft.heartbeat(heartbeat),
                 ShareOperation::BeginReset(topics) => draft.begin_reset(topics),
                 ShareOperation::BeginDelete(topics) => draft.begin_delete(topics),
+                ShareOperation::BeginAdded => Ok(draft.begin_added()),
                 ShareOperation::Completed(work) => Ok(draft.complete(&work)),
             })
         });
@@ -268,7 +277,7 @@ impl GroupShard {
                 heartbeat.epoch == 0
             }
             ShareOperation::BeginReset(_) => true,
-            ShareOperation::BeginDelete(_) | ShareOperation::Completed(_) => false,
+            ShareOperation::BeginDelete(_) | ShareOperation::BeginAdded | ShareOperation::Completed(_) => false,
         };
         match self.share_group(id) {
             Err(ShareGroupError::UnknownGroup(_)) if creates => Ok(()),

@@ -44,6 +44,7 @@ impl GroupShard {
             }
         }
         self.delete_later(now);
+        self.sweep_later(now);
         if self.retention.is_some_and(|at| at <= now.monotonic) {
             self.timers.arm(&mut self.retention, now.monotonic + self.options.retention_check, Timer::Retention);
         }

@@ -30,6 +30,8 @@ pub(super) enum Timer {
     StreamsRevocation(GroupId, MemberId),
     /// Time to look for offsets that have expired.
     Retention,
+    /// The sweep for added partitions goes on.
+    AddedPartitions,
     /// A deletion goes on.
     Deletions,
     /// A member of a share group has sent no heartbeat for its session timeout.

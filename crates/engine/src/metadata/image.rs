@@ -86,6 +86,8 @@ pub struct Partition {
     pub epoch: PartitionEpoch,
     pub elr: Vec<BrokerId>,
     pub last_known_elr: Vec<BrokerId>,
+    /// See [`PartitionRegistration::added_at`].
+    pub added_at: Option<Timestamp>,
 }
 
 /// What a run of facts has touched, for those who act on changes. Before and after are looked up in the two images.
@@ -574,6 +576,7 @@ impl From<&PartitionRegistration> for Partition {
             epoch: made.epoch,
             elr: made.elr.clone(),
             last_known_elr: made.last_known_elr.clone(),
+            added_at: made.added_at,
         }
     }
 }

@@ -312,7 +312,7 @@ impl Metadata {
             Request::CreateDeadLetterTopic(ask) => self.create_dead_letter_topic(ask),
             Request::Held(change) => self.change_held(now.wall, &change),
             Request::Audit(request) => self.change_outbox(now, request),
-            Request::CreatePartitions(ask) => self.create_partitions(&ask),
+            Request::CreatePartitions(ask) => self.create_partitions(now.wall, &ask),
             Request::CreateAcls(acls) => self.create_acls(acls),
             Request::DeleteAcls(filters) => self.delete_acls(&filters),
             Request::AlterConfigs(ask) => {

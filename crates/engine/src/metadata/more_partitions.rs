@@ -4,8 +4,8 @@
 
 use crate::metadata::placement::{PlacementError, Wanted, place};
 use crate::metadata::topics::{AssignmentError, MAX_PARTITIONS, check_assignment, is_internal, new_partition, repeated};
-use crate::metadata::{ManualAssignment, Metadata, Record, Reply};
-use crate::types::{BrokerId, PartitionIndex};
+use crate::metadata::{ManualAssignment, Metadata, PartitionRegistration, Record, Reply};
+use crate::types::{BrokerId, PartitionIndex, Timestamp};
 
 /// Longest name of a folder, in bytes. A topic that is made cannot get there with its longest name: its partitions are too few.
 const FOLDER_NAME_MAX: usize = 255;
@@ -66,14 +66,14 @@ pub enum GrowTopicError {
 }
 
 impl Metadata {
-    pub(super) fn create_partitions(&self, ask: &CreatePartitions) -> (Vec<Record>, Reply) {
+    pub(super) fn create_partitions(&self, now: Timestamp, ask: &CreatePartitions) -> (Vec<Record>, Reply) {
         let twice = repeated(ask.topics.iter().map(|topic| topic.name.as_str()));
         let (mut records, mut left) = (vec![], MAX_PARTITIONS);
         let mut results: Vec<GrowTopicResult> =
             twice.iter().map(|name| GrowTopicResult { name: (*name).to_owned(), result: Err(GrowTopicError::NamedTwice) }).collect();
         for topic in ask.topics.iter().filter(|topic| !twice.contains(topic.name.as_str())) {
             let linked = self.image.unfinished_link_of(&topic.name).map(|link| Err(GrowTopicError::Linked { link: link.to_owned() }));
-            let result = linked.unwrap_or_else(|| self.grow(topic, ask.placement_start, left)).map(|made| {
+            let result = linked.unwrap_or_else(|| self.grow(topic, ask.placement_start, left, Some(now))).map(|made| {
                 left -= i64::try_from(made.len()).unwrap_or(left);
                 if !ask.validate_only {
                     records.extend(made);
@@ -84,8 +84,8 @@ impl Metadata {
         (records, Reply::CreatePartitions(results))
     }
 
-    /// Refusals in Kafka's order: existence, count, assignment.
-    pub(super) fn grow(&self, ask: &GrowTopic, start: u64, left: i64) -> Result<Vec<Record>, GrowTopicError> {
+    /// Refusals in Kafka's order: existence, count, assignment. With `added_at`, groups start the new partitions at offset 0 (`group/growth`).
+    pub(super) fn grow(&self, ask: &GrowTopic, start: u64, left: i64, added_at: Option<Timestamp>) -> Result<Vec<Record>, GrowTopicError> {
         let image = &self.image;
         let topic = image.topic(&ask.name).ok_or_else(|| GrowTopicError::Unknown { name: ask.name.clone() })?;
         let present = i32::try_from(topic.partitions.size()).unwrap_or(i32::MAX);
@@ -129,7 +129,8 @@ impl Metadata {
             }
         };
         let indexes = (present..).map(PartitionIndex);
-        Ok(indexes.zip(placed).map(|(index, replicas)| Record::Partition(new_partition(image, topic.id, index, replicas))).collect())
+        let made = indexes.zip(placed).map(|(index, replicas)| new_partition(image, topic.id, index, replicas));
+        Ok(made.map(|partition| Record::Partition(PartitionRegistration { added_at, ..partition })).collect())
     }
 }
 
@@ -203,6 +204,8 @@ mod tests {
         assert_eq!(grown(&mut metadata, vec![to("orders", 4, Some(vec![vec![2], vec![1]]))], false), (vec![Ok(())], 2));
         let leader = |metadata: &Metadata, index| metadata.image().partition("orders", PartitionIndex(index)).expect("made").leader;
         assert_eq!((leader(&metadata, 2), leader(&metadata, 3)), (Some(BrokerId(2)), Some(BrokerId(1))));
+        let is_added = |index| metadata.image().partition("orders", PartitionIndex(index)).expect("made").added_at.is_some();
+        assert_eq!([1, 2, 3].map(is_added), [false, true, true]);
         let twice = vec![to("orders", 5, None), to("orders", 6, None)];
         assert_eq!(grown(&mut metadata, twice, false), (vec![Err(GrowTopicError::NamedTwice)], 0), "told once");
         assert_eq!(grown(&mut metadata, vec![to("orders", 6, None)], false), (vec![Ok(())], 2));

@@ -8,7 +8,7 @@ mod codec;
 mod own;
 
 use crate::metadata::{Acl, AclId, ConfigResource, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramUser};
-use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
+use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, Timestamp, TopicId};
 
 pub use codec::{EntryError, decode_entry, encode_entry};
 pub use own::OwnRecord;
@@ -164,6 +164,8 @@ pub struct PartitionRegistration {
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<BrokerId>,
     pub last_known_elr: Vec<BrokerId>,
+    /// When a client added it to an existing topic. `None` in a link's copy, and if a release before 0.11.0 wrote the record.
+    pub added_at: Option<Timestamp>,
 }
 
 impl PartitionRegistration {
@@ -184,6 +186,7 @@ impl PartitionRegistration {
             epoch: PartitionEpoch(0),
             elr: vec![],
             last_known_elr: vec![],
+            added_at: None,
         }
     }
 }

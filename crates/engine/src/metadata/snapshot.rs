@@ -53,7 +53,7 @@ impl Image {
 }
 
 pub(super) fn registration(topic_id: TopicId, index: PartitionIndex, partition: &Partition) -> PartitionRegistration {
-    let Partition { replicas, directories, isr, removing, adding, leader, recovery, leader_epoch, epoch, elr, last_known_elr } =
+    let Partition { replicas, directories, isr, removing, adding, leader, recovery, leader_epoch, epoch, elr, last_known_elr, added_at } =
         partition.clone();
     PartitionRegistration {
         topic_id,
@@ -69,6 +69,7 @@ pub(super) fn registration(topic_id: TopicId, index: PartitionIndex, partition: 
         epoch,
         elr,
         last_known_elr,
+        added_at,
     }
 }
 

@@ -122,6 +122,8 @@ pub struct Losses {
     pub expired: u64,
     pub invalid_delays: u64,
     pub lock_timeouts: u64,
+    /// Rejected, or out of deliveries.
+    pub given_up: u64,
 }
 
 impl SharePartition {

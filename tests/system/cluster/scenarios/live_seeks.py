@@ -39,11 +39,17 @@ class Site:
         self.cluster.program = program or context.program
         self.cluster.options = {name: value for name, value in self.cluster.options.items() if not name.startswith("group.")}
         self.cluster.options |= options or {}
-        self.cluster.create_voters()
+        self.create_nodes()
         self.cluster.format_and_start()
         self.clients = context.enter_context(Clients(self.cluster, {}))
         self.producer = Producer(self.clients.options)
         self.events: dict[str, list[list[str]]] = defaultdict(list)
+
+    def create_nodes(self) -> None:
+        self.cluster.create_voters()
+
+    def connected(self, command: Command) -> Command:
+        return [*command, self.cluster.bootstrap]
 
     def words(self, line: str) -> Command:
         return [self.context.program.binary, *line.split(), "--bootstrap-server", self.cluster.bootstrap]
@@ -62,7 +68,7 @@ class Site:
         return process
 
     def consumers(self, command: Command) -> subprocess.Popen[str]:
-        process = self.start([*command, self.cluster.bootstrap], stdout=subprocess.PIPE)
+        process = self.start(self.connected(command), stdout=subprocess.PIPE)
 
         def read() -> None:
             for group, *event in filter(None, map(str.split, process.stdout or ())):
@@ -197,16 +203,23 @@ def live_seek_python(context: Context) -> None:
     run_groups(site, [Group(site, python, client, "manual") for client in ("librdkafka", "librdkafka-cooperative", "librdkafka-848")])
 
 
-def live_seek_clients(context: Context) -> None:
-    """Rewinds and skips with ten clients in every mode."""
-    site, class_path = Site(context), launch.java_class_path("kafka-clients")
-    subprocess.run(["javac", "-cp", class_path, "-d", context.directory, SOURCES / "SeekConsumers.java"], check=True)
-    java = site.consumers(["java", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-cp", f"{context.directory}:{class_path}", "SeekConsumers"])
+def all_consumers(site: Site) -> dict[str, subprocess.Popen[str]]:
+    """The program of each of the ten clients."""
+    directory, class_path = site.context.directory, launch.java_class_path("kafka-clients")
+    subprocess.run(["javac", "-cp", class_path, "-d", directory, SOURCES / "SeekConsumers.java"], check=True)
+    java = site.consumers(["java", "-XX:TieredStopAtLevel=1", "-Xmx512m", "-cp", f"{directory}:{class_path}", "SeekConsumers"])
     programs = dict.fromkeys(("java", "java-cooperative", "java-848"), java)
     for client in ("librdkafka", "librdkafka-cooperative", "librdkafka-848", "kafka-python", "aiokafka"):
         programs[client] = python_consumers(site)
     programs["franz-go"] = site.consumers(launch.packages.go("seeker")[0])
     programs["kafkajs"] = site.consumers(launch.packages.node("seeker.mjs")[0])
+    return programs
+
+
+def live_seek_clients(context: Context) -> None:
+    """Rewinds and skips with ten clients in every mode."""
+    site = Site(context)
+    programs = all_consumers(site)
     # KafkaJS has no static members.
     cases = [(client, mode) for client in programs for mode in MODES if (client, mode) != ("kafkajs", "static")]
     run_groups(site, [Group(site, programs[client], client, mode) for client, mode in cases])

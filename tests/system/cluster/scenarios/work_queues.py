@@ -24,6 +24,16 @@ from rig.cluster.workload import Clients
 WORK_QUEUE: dict[str, object] = {"share.work.queue.enable": "true"}
 PYTHON: list[str | Path] = [sys.executable, "-B", SOURCES / "job_worker.py"]
 Command = list[str | Path]
+# The function that the manual's worker calls.
+SEND_MAIL = """
+import sys, time
+def send_mail(job):
+    name, seconds = job.decode().split()
+    float(seconds)
+    print("start", name, flush=True)
+    time.sleep(float(seconds))
+    print("done", name, flush=True)
+"""
 
 
 @dataclass(frozen=True)
@@ -254,8 +264,46 @@ def queue_without_workers(context: Context) -> None:
     site.tools.run("share-groups --reset-offsets --group jobs --topic jobs --to-latest --execute")
     expect(0, 0, 0)
 
+    site.tools.run("topics --alter --topic jobs --partitions 6")
+    wait_for("the added partitions", lambda: len(site.metric("milena_share_partition_due_records", "jobs")) == 6)
+    queue.submit(["added 0"] * 9, 5)
+    wait_for("the jobs of an added partition", lambda: sum(site.metric("milena_share_partition_due_records", "jobs")) == 9)
+    check(sum(row["due"] for row in queue.offsets()) == 9, f"the tool shows {queue.offsets()}")
+
+
+def printed_worker(context: Context) -> None:
+    """The manual's worker finishes its job at a SIGTERM, has its rejections counted, and does not wait for a node that hangs."""
+    site = Site(context)
+    queue = Queue(site, "mail", 3, WORK_QUEUE | {"share.auto.offset.reset": "earliest"})
+    printed = (launch.REPOSITORY / "docs/manual/work-queues.md").read_text().split("```python\n")[1].split("```")[0]
+    printed = printed.replace('"localhost:9092"', "sys.argv[1]").replace('"mailers"', "sys.argv[2]")
+    worker: Command = [sys.executable, "-c", SEND_MAIL + printed]
+    queue.start(worker, 1)
+    queue.submit(["long 3"])
+    wait_for("the long job", lambda: queue.seen("start"))
+    queue.workers[0].terminate()
+    check(queue.workers.pop().wait(TIMEOUT_SECONDS) == 0, "the worker has not stopped cleanly")
+    queue.start(worker, 3)
+    queue.wait_for_workers()
+    queue.wait_until_finished()
+    queue.check_each_ran_once(1)
+
+    queue.submit(["malformed job"] * 2)
+    wait_for("the count", lambda: sum(site.metric("milena_share_partition_given_up_records_total", "mail")) == 2)
+    wait_for("the dead letters", lambda: len(queue.dead_letters()) == 2)
+
+    hung = site.cluster.leader("mail", 0)
+    healthy = next(index for index in range(3) if site.cluster.leader("mail", index) is not hung)
+    producer = Producer(site.clients.options)
+    producer.list_topics("mail", TIMEOUT_SECONDS)
+    hung.signal(signal.SIGSTOP)
+    began = time.monotonic()
+    producer.produce("mail", "urgent 0", partition=healthy)
+    wait_for("the job of a healthy node", lambda: queue.seen("done", "urgent"), 2 * TIMEOUT_SECONDS)
+    check(time.monotonic() - began < 40, f"the job has waited for {time.monotonic() - began:.0f} s")
+
 
 Scenarios = dict[str, Callable[[Context], None]]
-SCENARIOS: Scenarios = {it.__name__: it for it in (work_queue_python, queue_without_workers)}
+SCENARIOS: Scenarios = {it.__name__: it for it in (work_queue_python, queue_without_workers, printed_worker)}
 # These need Go, Java or --rust-worker, and run only when they are named.
 WITH_OTHER_CLIENTS: Scenarios = {it.__name__: it for it in (work_queue_poison, work_queue_clients, work_queue_long_jobs)}

@@ -47,6 +47,7 @@ pub(super) struct State {
     /// Until then, it stays loaded without a session (U4).
     pub(super) watched_until: Monotonic,
     pub(super) oldest: Option<Oldest>,
+    pub(super) given_up: u64,
     /// Woken when a record may have become available.
     pub(super) fetches: Vec<Arc<Signal>>,
     /// Until when the timer sleeps.
@@ -240,6 +241,7 @@ impl Queue {
         node.metrics.share_lock_timeouts.add(losses.lock_timeouts);
         node.metrics.share_invalid_delays.add(losses.invalid_delays);
         node.metrics.share_records_expired.add(losses.expired);
+        state.given_up += losses.given_up;
         let (group, topic, partition) = (self.key.group.as_str(), &*self.partition.topic, self.key.partition.get());
         // The end of a session ends its locks, so the member of an expired lock is still connected.
         if losses.lock_timeouts > 0 && now >= state.next_lock_warning {

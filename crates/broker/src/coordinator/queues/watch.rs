@@ -48,6 +48,8 @@ pub(crate) struct Counts {
     pub(crate) locked: Option<i64>,
     pub(crate) waiting: i64,
     pub(crate) due: Due,
+    /// The records that were rejected or ran out of deliveries since this leader loaded the queue.
+    pub(crate) given_up: u64,
 }
 
 /// The result of the last search for the oldest due record.
@@ -73,6 +75,7 @@ impl Coordinator {
                 self.queues.metadata_changed.raised().await;
             }
             let next = replicas.node.monotonic() + INTERVAL;
+            replicas.node.os.clock.timeout(TIME_LIMIT, Box::pin(self.initialize_added_partitions(replicas))).await;
             let (summaries, _) = self.share_summaries(usize::MAX);
             self.watch_at_leaders(replicas, summaries.into_iter().filter_map(|(key, summary)| Watched::new(key, &summary)).collect()).await;
             replicas.node.os.clock.sleep_until(next.0).await;
@@ -108,11 +111,12 @@ impl Queue {
         let view = self.partition.view().ok()?;
         let has_sessions = self.lock().sessions > 0;
         let oldest = self.lock().oldest;
+        let given_up = self.lock().given_up;
         let counts = self.update(node, |machine, now| {
             let records = machine.due_count(now.wall, view.end(read::isolation(machine.config())));
             let age_ms = if records == 0 { Some(0) } else { oldest.map(|oldest| (now.wall.get() - oldest.due_since.get()).max(0)) };
             let locked = Some(machine.locked_count()).filter(|locked| has_sessions || *locked > 0);
-            Counts { locked, waiting: machine.waiting_count(), due: Due { records, age_ms } }
+            Counts { locked, waiting: machine.waiting_count(), due: Due { records, age_ms }, given_up }
         });
         counts.ok()
     }

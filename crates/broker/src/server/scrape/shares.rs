@@ -41,6 +41,7 @@ pub(super) fn report(broker: &Broker, limits: &Limits, measured: &Lags) -> usize
     metrics.share_partition_locked.set(series(|counts| Some(counts.locked? as f64)));
     metrics.share_partition_waiting.set(series(|counts| Some(counts.waiting as f64)));
     metrics.share_partition_due.set(series(|counts| Some(counts.due.records as f64)));
+    metrics.share_partition_given_up.set(series(|counts| Some(counts.given_up as f64)));
     metrics.share_partition_due_age.set(series(|counts| Some(counts.due.age_ms? as f64 / 1000.0)));
     left_out
 }

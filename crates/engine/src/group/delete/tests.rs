@@ -144,6 +144,7 @@ fn more_topics_than_one_piece_looks_for_are_dropped_all_the_same() {
 fn what_a_transaction_commits_for_a_deleted_topic_goes_too() {
     let mut shell = Shell::new();
     let value = CommittedOffset {
+        settled_partitions: 0,
         offset: Offset(7),
         leader_epoch: LeaderEpoch::NONE,
         metadata: String::new(),

@@ -8,6 +8,7 @@ use milena_config::broker::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS;
 use super::{Draft, ShareGroupError, ShareReply, Topics};
 use crate::group::TopicName;
 use crate::group::records::ShareFact;
+use crate::metadata::Image;
 use crate::types::TopicId;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -34,7 +35,25 @@ impl StateWork {
     }
 }
 
+impl StateTopics {
+    /// The partitions without state, in the topics that have some.
+    pub(super) fn added_partitions(&self, image: &Image) -> Topics {
+        let mut added = Topics::new();
+        for (id, known) in &self.initialized {
+            let Some(topic) = image.topic_by_id(*id).filter(|topic| known.len() < topic.partitions.size()) else { continue };
+            added.insert(*id, topic.partitions.keys().filter(|index| !known.contains(index)).copied().collect());
+        }
+        added
+    }
+}
+
 impl Draft<'_, '_> {
+    pub(super) fn begin_added(&mut self) -> ShareReply {
+        let initialize = self.group.topics.added_partitions(self.image);
+        self.update_topics(|topics| add(&mut topics.initializing, &initialize));
+        ShareReply { work: StateWork { state_epoch: self.group.epoch(), initialize, delete: BTreeSet::new() }, ..ShareReply::default() }
+    }
+
     /// The work that the subscriptions need. Every heartbeat gets it until one reports success, because initializing is idempotent.
     pub(super) fn missing_state(&mut self) -> StateWork {
         let mut work = StateWork { state_epoch: self.group.epoch(), ..StateWork::default() };

@@ -159,7 +159,7 @@ impl Copying<'_> {
         if added > 0 {
             let count = i32::try_from(topic.partitions.size()).unwrap_or(i32::MAX).saturating_add(added);
             let ask = GrowTopic { name: source.name.clone(), count, assignments: None };
-            let grown = self.metadata.grow(&ask, self.placement_start(), self.budget);
+            let grown = self.metadata.grow(&ask, self.placement_start(), self.budget, None);
             self.push_partitions(source, grown.map_err(|error| format!("its new partitions cannot be created: {error}"))?);
         }
         Ok(())

@@ -11,6 +11,7 @@
 //! A list, because a decision of several facts holds whole or not at all, and one record of the log is what is committed.
 //! Facts are written in the highest version of their schema (metadata.version 30). Tagged fields make room for later ones.
 
+use milena_protocol::extensions::ADDED_AT;
 use milena_protocol::records::cluster_metadata::ClusterMetadataRecord as Wire;
 use milena_protocol::records::cluster_metadata::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use milena_protocol::records::cluster_metadata::remove_delegation_token_record::RemoveDelegationTokenRecord;
@@ -28,7 +29,7 @@ use super::{
     SecurityProtocol,
 };
 use crate::metadata::{Acl, AclId, ConfigKind, ConfigResource, QuotaPart, QuotaValue, ScramCredential, ScramMechanism, ScramUser};
-use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, TopicId};
+use crate::types::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, ProducerId, Timestamp, TopicId};
 
 /// Version of the list.
 const LIST: u32 = 2;
@@ -349,7 +350,7 @@ impl From<&PartitionRegistration> for PartitionRecord {
             directories: to_uuids(&partition.directories),
             eligible_leader_replicas: or_null(&partition.elr),
             last_known_elr: or_null(&partition.last_known_elr),
-            ..Default::default()
+            unknown_tagged_fields: partition.added_at.iter().map(|at| ADDED_AT.with(at.get().to_be_bytes().to_vec())).collect(),
         }
     }
 }
@@ -358,7 +359,9 @@ impl TryFrom<PartitionRecord> for PartitionRegistration {
     type Error = EntryError;
 
     fn try_from(wire: PartitionRecord) -> Result<Self, EntryError> {
+        let added_at = ADDED_AT.find(&wire.unknown_tagged_fields).and_then(|bytes| bytes.first_chunk().copied());
         Ok(Self {
+            added_at: added_at.map(|bytes| Timestamp(i64::from_be_bytes(bytes))),
             topic_id: TopicId(wire.topic_id.0),
             index: PartitionIndex(wire.partition_id),
             // Version 0 has none.
@@ -535,6 +538,7 @@ mod tests {
                 epoch: PartitionEpoch(6),
                 elr: vec![BrokerId(1)],
                 last_known_elr: vec![],
+                added_at: Some(Timestamp(7)),
             }),
             Record::PartitionChange(PartitionChange { topic_id, index, ..PartitionChange::default() }),
             Record::PartitionChange(PartitionChange {

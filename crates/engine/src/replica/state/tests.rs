@@ -80,6 +80,7 @@ impl Node {
             epoch: PartitionEpoch(self.partition_epoch),
             elr: vec![],
             last_known_elr: vec![],
+            added_at: None,
         };
         let assignment = Assignment { me: BrokerId(1), published: &published, min_isr: 2 };
         self.replica.on_assignment(self.now, assignment, &mut self.log, &mut log::Effects::default(), &mut self.effects);

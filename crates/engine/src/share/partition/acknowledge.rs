@@ -119,6 +119,7 @@ impl SharePartition {
     }
 
     fn give_up(&mut self, span: Span, ticket: Ticket, cause: Cause) {
+        self.losses.given_up += span.count().unsigned_abs();
         let has_topic = self.config.dead_letter_topic.is_some() && !Planted::SkipDeadLetter.is_on();
         self.change(
             span,

@@ -379,7 +379,7 @@ pub enum Operation {
 
 /// `APPEND` or `SUBTRACT` on something that is no list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{operation} applies only to list options, and {name} is not one")]
+#[error("Can't {operation} to key {name} because its type is not LIST.")]
 pub struct NotAList {
     pub operation: &'static str,
     pub name: String,

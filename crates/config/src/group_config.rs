@@ -54,7 +54,7 @@ pub enum GroupConfigError {
     TooLow { name: &'static str, bound: &'static str },
     #[error("{name} must be less than or equal to {bound}")]
     TooHigh { name: &'static str, bound: &'static str },
-    #[error("{heartbeat} must be less than {session}")]
+    #[error("{session} must be greater than {heartbeat}")]
     HeartbeatNotBelowSession { heartbeat: &'static str, session: &'static str },
 }
 

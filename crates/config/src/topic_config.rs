@@ -102,7 +102,7 @@ pub enum Durability {
 pub enum TopicConfigError {
     #[error("Unknown topic config name: {name}{}", hint(nearest.as_deref()))]
     Unknown { name: String, nearest: Option<String> },
-    #[error("{name} has no value")]
+    #[error("Null value not supported for topic configs: {name}")]
     NoValue { name: String },
     #[error(transparent)]
     Bad(#[from] BadValue),
@@ -322,7 +322,7 @@ mod tests {
             found,
             [
                 "cleanup.policy=shred: must be a list of compact, delete, or empty",
-                "retention.ms has no value",
+                "Null value not supported for topic configs: retention.ms",
                 "Unknown topic config name: retention.mss; did you mean `retention.ms`?",
                 "segment.bytes=1: must be at least 1048576",
                 "min.compaction.lag.ms=6 is above max.compaction.lag.ms=5; lower the first or raise the second",

@@ -2,9 +2,10 @@
 //! it are stored.
 //!
 //! Behaviour
-//! - There is one result per user. A user that is named twice, even for different mechanisms: DUPLICATE_RESOURCE.
+//! - There is one result per user. A user that is named twice, even for different mechanisms: DUPLICATE_RESOURCE, unless one of its
+//!   changes has a fault of its own.
 //! - An unknown mechanism: UNSUPPORTED_SASL_MECHANISM. Deleting a credential that does not exist: RESOURCE_NOT_FOUND.
-//! - An empty name, iterations outside 4096 to 16384, or a salt or salted password of an impossible size: UNACCEPTABLE_CREDENTIAL.
+//! - An empty name, iterations outside 4096 to 16384, or a salt of an impossible size: UNACCEPTABLE_CREDENTIAL.
 //! - Deleting a user's last credential also removes the tokens that it owns or has requested, and closes the client connections that have
 //!   logged in with its password or those tokens. Any other change closes nothing.
 //!
@@ -37,8 +38,12 @@ pub(super) async fn handle(context: &Context<'_>, request: AlterUserScramCredent
     let deletions = request.deletions.iter().map(|asked| (&asked.name, user(&asked.name, asked.mechanism).map(|(user, _)| (user, None))));
     let mut by_user: BTreeMap<&String, Result<Change, Refusal>> = BTreeMap::new();
     for (name, change) in deletions.chain(request.upsertions.iter().map(|asked| (&asked.name, upsertion(asked)))) {
-        let repeated = || Err(Refusal::because(ErrorCode::DuplicateResource, &"the request changes this user more than once"));
-        by_user.entry(name).and_modify(|change| *change = repeated()).or_insert(change);
+        let repeated = Refusal::because(ErrorCode::DuplicateResource, &"the request changes this user more than once");
+        let change = match by_user.remove(name) {
+            Some(earlier) => earlier.and(change).and(Err(repeated)),
+            None => change,
+        };
+        by_user.insert(name, change);
     }
     let changes: Vec<Change> = by_user.values().flatten().cloned().collect();
     let mut decided = async { forward?.alter_scram(changes).await }.await.map(Vec::into_iter);
@@ -55,14 +60,12 @@ pub(super) async fn handle(context: &Context<'_>, request: AlterUserScramCredent
 
 fn upsertion(asked: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
     let (user, hash) = user(&asked.name, asked.mechanism)?;
-    if !u32::try_from(asked.iterations).is_ok_and(|iterations| ITERATIONS.contains(&iterations)) {
-        return Err(unacceptable(format!("iterations must be from {} to {}", ITERATIONS.start(), ITERATIONS.end())));
+    let iterations = u32::try_from(asked.iterations).unwrap_or(0);
+    if !ITERATIONS.contains(&iterations) {
+        return Err(unacceptable(format!("Too {} iterations", if iterations < *ITERATIONS.start() { "few" } else { "many" })));
     }
-    if !(1..=MAX_SALT_BYTES).contains(&asked.salt.len()) || asked.salted_password.len() != hash.output_bytes() {
-        return Err(unacceptable(format!(
-            "the salt must have 1 to {MAX_SALT_BYTES} bytes, and the salted password {}",
-            hash.output_bytes()
-        )));
+    if !(1..=MAX_SALT_BYTES).contains(&asked.salt.len()) {
+        return Err(unacceptable(format!("the salt must have 1 to {MAX_SALT_BYTES} bytes")));
     }
     let (keys, salt) = (hash.keys(&asked.salted_password), asked.salt.to_vec().into());
     let (stored_key, server_key) = (keys.stored_key.into(), keys.server_key.into());
@@ -71,11 +74,11 @@ fn upsertion(asked: &ScramCredentialUpsertion) -> Result<Change, Refusal> {
 
 fn user(name: &str, mechanism: i8) -> Result<(ScramUser, Hash), Refusal> {
     if name.is_empty() {
-        return Err(unacceptable("the user name is empty".to_owned()));
+        return Err(unacceptable("Username must not be empty".to_owned()));
     }
     let known = [(ScramMechanism::Sha256, Hash::Sha256), (ScramMechanism::Sha512, Hash::Sha512)];
     let found = known.into_iter().find(|(known, _)| *known as i8 == mechanism);
-    let unknown = || Refusal::because(ErrorCode::UnsupportedSaslMechanism, &format!("unknown SCRAM mechanism {mechanism}"));
+    let unknown = || Refusal::because(ErrorCode::UnsupportedSaslMechanism, &"Unknown SCRAM mechanism");
     found.map(|(mechanism, hash)| (ScramUser { name: name.to_owned(), mechanism }, hash)).ok_or_else(unknown)
 }
 

@@ -15,7 +15,7 @@
 //!
 //! Source: KIP-35, KIP-511, KIP-584; semantics rules 1, 2; observed 1, 2.
 
-use milena_engine::metadata::{ConfigKind, Image, SUPPORTED_FEATURES, advertised_features};
+use milena_engine::metadata::{BrokerFeature, ConfigKind, Image, KRAFT_VERSION, SUPPORTED_FEATURES, advertised_features};
 use milena_protocol::api::{self as facts, ApiKey};
 use milena_protocol::kafka_4_4::api_versions_request::ApiVersionsRequest;
 use milena_protocol::kafka_4_4::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
@@ -39,7 +39,7 @@ pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) 
             // The first word stands; a client that asks again is the same.
             let _ = context.facts.software.set((request.client_software_name, request.client_software_version));
         }
-        everything(&context.node.image(), context.version, context.listener_kind())
+        everything(&context.node.image(), context.node.cluster.controller.kraft_level(), context.version, context.listener_kind())
     };
     response.encode(encoder, context.version)?;
     Ok(())
@@ -61,18 +61,24 @@ fn unknown_version() -> ApiVersionsResponse {
     }
 }
 
-fn everything(image: &Image, version: i16, kind: ListenerKind) -> ApiVersionsResponse {
+fn everything(image: &Image, kraft_level: i16, version: i16, kind: ListenerKind) -> ApiVersionsResponse {
     let readable = |lowest: i16| lowest > 0 || version >= 4;
     // Kafka's tools list every supported feature, so Milena's own appear only once they are in use.
     let is_listed = |name: &str| SUPPORTED_FEATURES.iter().any(|feature| feature.name == name) || image.feature_level(name) > 0;
-    let listed = advertised_features().into_iter().filter(|feature| readable(feature.lowest) && is_listed(&feature.name));
+    let kraft = BrokerFeature { name: KRAFT_VERSION.name.to_owned(), lowest: KRAFT_VERSION.lowest, highest: KRAFT_VERSION.highest };
+    let listed = advertised_features()
+        .into_iter()
+        .filter(|feature| is_listed(&feature.name))
+        .chain([kraft])
+        .filter(|feature| readable(feature.lowest));
     let supported = listed.map(|feature| SupportedFeatureKey {
         name: feature.name,
         min_version: feature.lowest,
         max_version: feature.highest,
         ..SupportedFeatureKey::default()
     });
-    let finalized = image.features().map(|(name, level)| FinalizedFeatureKey {
+    let derived = (kraft_level > 0).then_some((KRAFT_VERSION.name, kraft_level));
+    let finalized = image.features().chain(derived).map(|(name, level)| FinalizedFeatureKey {
         name: name.to_owned(),
         max_version_level: level,
         min_version_level: level,
@@ -128,11 +134,13 @@ mod tests {
         let mut image = Image::default();
         image.apply(&Record::FeatureLevel { name: "metadata.version".to_owned(), level: 30 });
         image.end_entry(Offset(5), LeaderEpoch(1));
-        let three = everything(&image, 3, ListenerKind::Broker);
+        let three = everything(&image, 0, 3, ListenerKind::Broker);
         assert_eq!(three.supported_features.iter().map(|feature| feature.name.as_str()).collect::<Vec<_>>(), ["metadata.version"]);
         assert_eq!((three.finalized_features.len(), three.finalized_features_epoch), (1, 5));
-        let four = everything(&image, 4, ListenerKind::Broker);
-        assert_eq!(four.supported_features.len(), SUPPORTED_FEATURES.len());
+        let four = everything(&image, 0, 4, ListenerKind::Broker);
+        assert_eq!(four.supported_features.len(), SUPPORTED_FEATURES.len() + 1);
+        let dynamic = everything(&image, 1, 4, ListenerKind::Broker);
+        assert_eq!(dynamic.finalized_features.last().map(|feature| &*feature.name), Some("kraft.version"));
     }
 
     #[test]
@@ -143,7 +151,7 @@ mod tests {
         {
             let resource = milena_engine::metadata::ConfigResource { kind, name: "s".to_owned() };
             image.apply(&Record::Config { resource, name: "metrics".to_owned(), value: value.map(str::to_owned) });
-            let offered = everything(&image, 4, ListenerKind::Broker).api_keys;
+            let offered = everything(&image, 0, 4, ListenerKind::Broker).api_keys;
             assert_eq!(offered.iter().filter(|key| [71, 72].contains(&key.api_key)).count(), expected);
         }
     }
@@ -154,7 +162,7 @@ mod tests {
         for gate in milena_engine::metadata::GATES {
             image.apply(&Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level });
         }
-        let response = everything(&image, 4, ListenerKind::Broker);
+        let response = everything(&image, 0, 4, ListenerKind::Broker);
         for finalized in &response.finalized_features {
             let mut supported = response.supported_features.iter();
             assert!(supported.any(|it| it.name == finalized.name && it.max_version >= finalized.max_version_level), "{}", finalized.name);

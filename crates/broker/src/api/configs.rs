@@ -115,9 +115,9 @@ pub(super) fn check_names<'a>(settings: impl Iterator<Item = (&'a str, bool)>) -
         }
     }
     if !missing.is_empty() {
-        return Err(invalid(format!("these options need a value: {}", missing.join(","))));
+        return Err(invalid(format!("Null value not supported for : {}", missing.join(","))));
     }
-    if twice { Err(invalid("the request names an option of this resource more than once")) } else { Ok(()) }
+    if twice { Err(invalid("Error due to duplicate config keys")) } else { Ok(()) }
 }
 
 async fn perform(context: &Context<'_>, asked: Vec<Asked>, validate_only: bool) -> Vec<Result<(), Refusal>> {

@@ -59,6 +59,9 @@ async fn describe(context: &Context<'_>, group_id: &str) -> Result<ConsumerDescr
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));
     }
     context.authorize(Operation::Describe, Resource::group(group_id))?;
+    if group_id.is_empty() {
+        return Err(Refusal::of(ErrorCode::InvalidGroupId));
+    }
     let shard = context.broker.coordinator.shard(context.node, group_id)?;
     let id = GroupId::from(group_id);
     let description = shard.read(|machine| machine.describe_consumer(&id)).await??;

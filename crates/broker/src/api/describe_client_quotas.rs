@@ -72,7 +72,7 @@ fn read(components: Vec<ComponentData>) -> Result<Filter, Refusal> {
         }
     }
     if filter.contains_key(&QuotaPart::Ip) && filter.len() > 1 {
-        return Err(invalid("an IP quota cannot be combined with a user or a client id"));
+        return Err(invalid("Invalid entity filter component combination: an IP quota cannot be combined with a user or a client id"));
     }
     Ok(filter)
 }

@@ -52,11 +52,14 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeClusterReques
         (CONTROLLERS, ListenerKind::Broker) => {
             return refused(
                 ErrorCode::MismatchedEndpointType,
-                "this is a broker listener; use a controller listener to describe controllers",
+                "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER",
             );
         }
         (BROKERS, ListenerKind::Controller) => {
-            return refused(ErrorCode::MismatchedEndpointType, "this is a controller listener; use a broker listener to describe brokers");
+            return refused(
+                ErrorCode::MismatchedEndpointType,
+                "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER",
+            );
         }
         _ => return refused(ErrorCode::UnsupportedEndpointType, "the endpoint type must be 1 (brokers) or 2 (controllers)"),
     };

@@ -32,6 +32,7 @@ use milena_protocol::messages::list_offsets_response::{ListOffsetsPartitionRespo
 use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
+use super::offset_for_leader_epoch::check_epoch_first;
 use crate::api::context::Context;
 use crate::replica::partition::Partition;
 use crate::replica::partition::committed::Uncommitted;
@@ -148,6 +149,7 @@ async fn find(
     let hosted = context.replicas.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
     let index = PartitionIndex(asked.partition_index);
+    check_epoch_first(topic, index, asked.current_leader_epoch)?;
     let partition = if replica_id == DEBUGGING_TOOL { topic.find(index) } else { topic.led(index) }?;
     if asked.timestamp < 0 && !is_known(asked.timestamp, context.version) {
         return Err(Refusal::of(ErrorCode::UnsupportedVersion));

@@ -138,6 +138,8 @@ async fn fetch(
     for topic in wanted.iter_mut().flatten().filter(|topic| topic.error.is_none()) {
         topic.error = context.authorize(Operation::Describe, Resource::topic(&topic.name)).err().map(|refusal| refusal.error);
     }
+    // As in Kafka, the refused topics come last.
+    wanted.iter_mut().for_each(|topics| topics.sort_by_key(|topic| topic.error.is_some()));
     let is_named = wanted.is_some();
     let shard = context.broker.coordinator.shard(context.node, group)?;
     let image = context.node.image();

@@ -25,6 +25,7 @@ use milena_protocol::messages::offset_for_leader_epoch_response::{
 use super::access::{Operation, Resource};
 use crate::api::context::Context;
 use crate::link::nodes::request_in;
+use crate::replica::partition::table::HostedTopic;
 use crate::replica::peers::PeerResponse;
 use crate::runtime::refusal::Refusal;
 
@@ -64,9 +65,16 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetForLeaderEpochR
     response
 }
 
+/// As in Kafka, a follower refuses a wrong leader epoch before it says that it does not lead.
+pub(super) fn check_epoch_first(topic: &HostedTopic, index: PartitionIndex, current_leader_epoch: i32) -> Result<(), Refusal> {
+    let followed = topic.find(index).ok().filter(|partition| !partition.is_leader());
+    followed.and_then(|partition| partition.view().ok()).map_or(Ok(()), |view| Ok(view.check_epoch(current_leader_epoch)?))
+}
+
 fn find(context: &Context<'_>, topic: &str, asked: &OffsetForLeaderPartition) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
     let hosted = context.replicas.partitions.hosted();
     let topic = hosted.by_name(topic).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
+    check_epoch_first(topic, PartitionIndex(asked.partition), asked.current_leader_epoch)?;
     let partition = topic.led(PartitionIndex(asked.partition))?;
     let (epoch, follows_source) = (LeaderEpoch(asked.leader_epoch), partition.follows_source());
     let (view, found, latest) = partition.look(|log, view| (view, log.end_offset_for(epoch), log.epochs().latest()))?;

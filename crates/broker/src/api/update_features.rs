@@ -37,6 +37,7 @@ pub(super) async fn handle(context: &Context<'_>, request: UpdateFeaturesRequest
         updates: request.feature_updates.iter().map(update).collect(),
         validate_only: request.validate_only,
         controller: context.node.id(),
+        kraft_level: context.node.cluster.controller.kraft_level(),
     };
     let refused = match async { forward?.update_features(ask, patience).await }.await {
         Ok(Ok(())) => None,

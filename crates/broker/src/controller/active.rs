@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request, VoterFeatures, founding_record};
+use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request, VoterFeatures, advertised_features, founding_record};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waiter};
 use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
@@ -269,7 +269,8 @@ impl<'a> Term<'a> {
     fn report_voters(&mut self, mut probed: VoterFeatures) {
         let membership = self.quorum.membership();
         let others = membership.membership().voter_ids().filter(|id| *id != self.quorum.node()).map(broker_id);
-        self.metadata.report_voters(others.map(|id| (id, probed.remove(&id).flatten())).collect());
+        let own = (broker_id(self.quorum.node()), Some(advertised_features()));
+        self.metadata.report_voters(others.map(|id| (id, probed.remove(&id).flatten())).chain([own]).collect());
     }
 
     async fn on_request(&mut self, request: Request, observed: Observations, answer: oneshot::Sender<Answer>) -> Result<(), End> {

@@ -30,6 +30,11 @@ impl Controller {
         join_all(probes).await.into_iter().collect()
     }
 
+    /// The level of `kraft.version`, by which Kafka's users tell a dynamic quorum from a static one.
+    pub(crate) fn kraft_level(&self) -> i16 {
+        super::voters::is_dynamic(&self.quorum).into()
+    }
+
     /// Refuses a new voter that lacks a feature in use.
     pub(super) async fn check_release(&self, id: u64, address: &Address) -> Result<(), VoterError> {
         let gates: Vec<_> = self.quorum.applied.borrow().image.gates_in_use().collect();

@@ -119,6 +119,8 @@ impl ConfigChange {
 pub enum AlterConfigsError {
     #[error(transparent)]
     TopicName(#[from] TopicNameError),
+    #[error("Default configs are not supported for topics; name the topic")]
+    NoTopic,
     #[error("The topic '{name}' does not exist.")]
     UnknownTopic { name: String },
     #[error(transparent)]
@@ -216,6 +218,7 @@ impl Metadata {
         let mut held = new.clone();
         held.retain(|name, value| old.get(name) != Some(value) || is_taken(resource, name, value));
         match resource.kind {
+            ConfigKind::Topic if resource.name.is_empty() => return Err(AlterConfigsError::NoTopic),
             ConfigKind::Topic => self.check_topic(&resource.name, &held, settings)?,
             ConfigKind::Broker => self.check_broker(resource, old, &held)?,
             ConfigKind::Group if resource.name.is_empty() => return Err(AlterConfigsError::NoGroup),
@@ -276,7 +279,7 @@ impl Metadata {
         } else {
             self.image.broker_levels(&self.options.settings, id).check(new, whose)?;
         }
-        match id.filter(|id| self.image.broker(*id).is_none()) {
+        match id.filter(|id| self.image.broker(*id).is_none() && !self.voters.contains_key(id)) {
             Some(id) => Err(AlterConfigsError::UnknownBroker { id }),
             None => Ok(()),
         }
@@ -468,7 +471,7 @@ mod tests {
             (ConfigResource::topic("a b"), vec![set("retention.ms", "1")], "a topic name consists of ASCII letters, digits, `.`, `_` and `-`; `a b` has something else"),
             (topic(), vec![set("nosuch", "1")], "Unknown topic config name: nosuch"),
             (topic(), vec![set("retention.ms", "1"), set("segment.ms", "soon")], "segment.ms=soon: is not of type long (-9223372036854775808 to 9223372036854775807)"),
-            (topic(), vec![("retention.ms".to_owned(), Operation::Append("1".to_owned()))], "APPEND applies only to list options, and retention.ms is not one"),
+            (topic(), vec![("retention.ms".to_owned(), Operation::Append("1".to_owned()))], "Can't APPEND to key retention.ms because its type is not LIST."),
             (topic(), vec![set(&long, "1")], "a name or value of 32768 bytes; 32767 is the most"),
             (ConfigResource { kind: ConfigKind::Broker, name: "one".to_owned() }, vec![], "`one` is no broker id, which is a number of 0 or above, or nothing for all brokers"),
             (ConfigResource::broker(BrokerId(9)), vec![set("max.connections", "1")], "broker 9 is not registered"),

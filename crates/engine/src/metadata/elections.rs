@@ -38,7 +38,9 @@ pub enum ElectLeaderError {
     UnknownPartition { topic: String, index: PartitionIndex },
     #[error("the partition has the leader that it should have")]
     NotNeeded,
-    #[error("the preferred leader, broker {broker}, is not live, not in sync, in maintenance, unreachable, damaged or out of disk space")]
+    #[error(
+        "The preferred leader was not available. Broker {broker} is not live, not in sync, in maintenance, unreachable, damaged or out of disk space"
+    )]
     PreferredNotAvailable { broker: BrokerId },
     #[error("no replica of the partition is live, or the live ones have yet to report their log positions")]
     NoneAvailable,

@@ -315,7 +315,7 @@ fn brokers_and_feature_levels_must_match() {
     };
     let group_version = |level, direction| {
         let updates = vec![FeatureUpdate { name: "group.version".to_owned(), level, direction }];
-        Request::UpdateFeatures(UpdateFeatures { updates, validate_only: false, controller: BrokerId(0) })
+        Request::UpdateFeatures(UpdateFeatures { updates, validate_only: false, controller: BrokerId(0), kraft_level: 0 })
     };
     assert!(matches!(fixture.register(supporting(0)), Err(RegisterBrokerError::UnsupportedFeature { level: 1, highest: 0, .. })));
     fixture.ask(group_version(0, FeatureDirection::SafeDowngrade));

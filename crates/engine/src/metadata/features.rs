@@ -9,6 +9,12 @@ use crate::types::BrokerId;
 /// Name of the feature whose level says which metadata records may be written.
 const METADATA: &str = "metadata.version";
 
+/// Level 1 stands for a dynamic quorum. The level follows from the quorum's options and is never stored, so that earlier releases can start.
+pub const KRAFT_VERSION: SupportedFeature = SupportedFeature { name: "kraft.version", lowest: 0, highest: 1 };
+
+/// The levels of `metadata.version` at which Kafka's records changed. As in Kafka, a downgrade may not pass one.
+const METADATA_CHANGES: [i16; 8] = [8, 11, 13, 14, 15, 17, 23, 30];
+
 /// The feature that makes the least number of in-sync replicas a matter of the whole cluster (KIP-966).
 pub(super) const ELR: &str = "eligible.leader.replicas.version";
 
@@ -43,6 +49,8 @@ pub struct UpdateFeatures {
     pub validate_only: bool,
     /// The node that decides; a refusal names it.
     pub controller: BrokerId,
+    /// See [`KRAFT_VERSION`].
+    pub kraft_level: i16,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,37 +69,41 @@ pub enum FeatureDirection {
     UnsafeDowngrade,
 }
 
+const ALL_FAILED: &str = "The update failed for all features since the following feature had an error:";
+
 /// Why no level was changed. `kafka-features` prints the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpdateFeaturesError {
-    #[error("no feature was changed: cannot set {name} to level {level}: {why}")]
+    #[error("{ALL_FAILED} Invalid update version {level} for feature {name}. {why}")]
     Invalid { name: String, level: i16, why: FeatureFault },
-    #[error("no feature was changed: lowering metadata.version from {present} to {level} could lose metadata")]
+    #[error("{ALL_FAILED} Unsupported metadata.version downgrade from {present} to {level}. It could lose metadata.")]
     MetadataDowngrade { present: i16, level: i16 },
-    #[error("no feature was changed: metadata.version cannot go from {present} to {level}, even as an unsafe downgrade")]
+    #[error("{ALL_FAILED} Unsupported metadata.version downgrade from {present} to {level}. An unsafe downgrade is not supported either.")]
     UnsafeMetadataDowngrade { present: i16, level: i16 },
 }
 
 /// What is wrong with one level.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureFault {
-    #[error("unknown upgrade type")]
+    #[error("The upgrade type is unknown.")]
     Direction,
-    #[error("the level is negative")]
+    #[error("The level is negative.")]
     Negative,
-    #[error("unknown feature `{name}`")]
+    #[error("Feature {name} is unknown.")]
     NotFound { name: String },
-    #[error("the feature is unknown to controller {controller}")]
+    #[error("Local controller {controller} does not support this feature.")]
     Unsupported { controller: BrokerId },
-    #[error("controller {controller} supports levels {lowest} to {highest}")]
+    #[error("Local controller {controller} only supports versions {lowest}-{highest}")]
     OutOfRange { controller: BrokerId, lowest: i16, highest: i16 },
-    #[error("broker {broker} supports levels {lowest} to {highest}")]
+    #[error("Broker {broker} only supports versions {lowest}-{highest}")]
     BrokerOutOfRange { broker: BrokerId, lowest: i16, highest: i16 },
-    #[error("the level is below the current one; request a downgrade")]
+    #[error("Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.")]
     DowngradeNotAllowed,
-    #[error("the level is above the current one; request an upgrade")]
+    #[error("Can't downgrade to a newer version.")]
     UpgradeNotAllowed,
-    #[error("it needs metadata.version {needed}, but the cluster is at {present}")]
+    #[error("A dynamic quorum cannot become a static one.")]
+    DynamicQuorum,
+    #[error("It needs metadata.version {needed}, but the cluster is at {present}.")]
     Needs { needed: i16, present: i16 },
 }
 
@@ -105,7 +117,7 @@ impl Metadata {
     }
 
     fn feature_levels(&self, ask: &UpdateFeatures) -> Result<Vec<Record>, UpdateFeaturesError> {
-        let checked = ask.updates.iter().map(|update| check_update(&self.image, update, ask.controller));
+        let checked = ask.updates.iter().map(|update| check_update(&self.image, update, ask));
         let mut records: Vec<Record> = checked.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect();
         let mut after = self.image.clone();
         records.iter().for_each(|record| after.apply(record));
@@ -117,20 +129,23 @@ impl Metadata {
 }
 
 /// The fact that puts a feature at its new level; `None`: it is there.
-fn check_update(image: &Image, update: &FeatureUpdate, controller: BrokerId) -> Result<Option<Record>, UpdateFeaturesError> {
+fn check_update(image: &Image, update: &FeatureUpdate, ask: &UpdateFeatures) -> Result<Option<Record>, UpdateFeaturesError> {
     let FeatureUpdate { name, level, .. } = update;
-    let present = image.feature_level(name);
-    if let Some(why) = fault_of(present, update, controller).or_else(|| broker_fault(image, update)) {
-        return Err(UpdateFeaturesError::Invalid { name: name.clone(), level: *level, why });
+    let invalid = |why| UpdateFeaturesError::Invalid { name: name.clone(), level: *level, why };
+    // Kafka's tool names this feature in every upgrade to a release, so a static quorum accepts level 1 and stays static.
+    if name == KRAFT_VERSION.name {
+        let lowers = (*level < ask.kraft_level).then_some(FeatureFault::DynamicQuorum);
+        return fault_of(ask.kraft_level, update, ask.controller).or(lowers).map_or(Ok(None), |why| Err(invalid(why)));
     }
-    // A lower level would not know all the facts that are in the log.
-    match (name.as_str(), update.direction) {
-        (METADATA, FeatureDirection::SafeDowngrade) if *level < present => {
-            Err(UpdateFeaturesError::MetadataDowngrade { present, level: *level })
-        }
-        (METADATA, FeatureDirection::UnsafeDowngrade) if *level < present => {
-            Err(UpdateFeaturesError::UnsafeMetadataDowngrade { present, level: *level })
-        }
+    let present = image.feature_level(name);
+    if let Some(why) = fault_of(present, update, ask.controller).or_else(|| broker_fault(image, update)) {
+        return Err(invalid(why));
+    }
+    // Such a level would not know all the facts that are in the log.
+    let loses_metadata = name == METADATA && METADATA_CHANGES.iter().any(|change| (level + 1..=present).contains(change));
+    match update.direction {
+        FeatureDirection::SafeDowngrade if loses_metadata => Err(UpdateFeaturesError::MetadataDowngrade { present, level: *level }),
+        FeatureDirection::UnsafeDowngrade if loses_metadata => Err(UpdateFeaturesError::UnsafeMetadataDowngrade { present, level: *level }),
         _ => Ok((present != *level).then(|| Record::FeatureLevel { name: name.clone(), level: *level })),
     }
 }
@@ -158,7 +173,7 @@ fn fault_of(present: i16, update: &FeatureUpdate, controller: BrokerId) -> Optio
     if level < 0 {
         return Some(FeatureFault::Negative);
     }
-    let Some(feature) = SUPPORTED.iter().find(|feature| feature.name == name) else {
+    let Some(feature) = SUPPORTED.iter().chain([&KRAFT_VERSION]).find(|feature| feature.name == name) else {
         return Some(if level == 0 { FeatureFault::NotFound { name: name.clone() } } else { FeatureFault::Unsupported { controller } });
     };
     if !(feature.lowest..=feature.highest).contains(&level) {
@@ -218,7 +233,7 @@ mod tests {
         assert_eq!(stored(&metadata), Some(one), "a new cluster has them in use");
         let update = |level, direction| {
             let updates = vec![FeatureUpdate { name: ELR.to_owned(), level, direction }];
-            Request::UpdateFeatures(UpdateFeatures { updates, validate_only: false, controller: BrokerId(1) })
+            Request::UpdateFeatures(UpdateFeatures { updates, validate_only: false, controller: BrokerId(1), kraft_level: 0 })
         };
         assert_eq!(step(&mut metadata, update(0, FeatureDirection::SafeDowngrade)).records.len(), 1);
         for (resource, value) in [(ConfigResource::cluster(), None), (ConfigResource::broker(BrokerId(1)), Some("2".to_owned()))] {
@@ -254,12 +269,28 @@ mod tests {
             };
             for validate_only in [true, false] {
                 let updates = levels.iter().map(update).collect();
-                let ask = UpdateFeatures { updates, validate_only, controller: BrokerId(1) };
+                let ask = UpdateFeatures { updates, validate_only, controller: BrokerId(1), kraft_level: 0 };
                 let decision = step(&mut metadata, Request::UpdateFeatures(ask));
                 let Reply::UpdateFeatures(result) = &decision.replies[0].1 else { panic!("{decision:?}") };
                 assert_eq!(result.is_ok(), taken, "{levels:?} at {present}: {result:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_quorums_feature_is_never_stored_and_a_downgrade_stops_at_a_change_of_records() {
+        use FeatureDirection::{SafeDowngrade, Upgrade};
+        let mut image = Image::default();
+        image.apply(&Record::FeatureLevel { name: METADATA.to_owned(), level: 20 });
+        let stores = |kraft_level, name: &str, level, direction| {
+            let ask = UpdateFeatures { updates: vec![], validate_only: false, controller: BrokerId(1), kraft_level };
+            check_update(&image, &FeatureUpdate { name: name.to_owned(), level, direction }, &ask).ok().map(|record| record.is_some())
+        };
+        let kraft = KRAFT_VERSION.name;
+        assert_eq!([0, 1].map(|present| stores(present, kraft, 1, Upgrade)), [Some(false), Some(false)]);
+        assert_eq!([0, 1].map(|present| stores(present, kraft, 0, SafeDowngrade)), [Some(false), None]);
+        assert_eq!(stores(0, kraft, 2, Upgrade), None);
+        assert_eq!([17, 16].map(|level| stores(0, METADATA, level, SafeDowngrade)), [Some(true), None]);
     }
 
     #[test]
@@ -291,7 +322,7 @@ mod tests {
         let mut metadata = crate::metadata::brokers::tests::with_brokers(&[1]);
         let update = |name: &str, level| FeatureUpdate { name: name.to_owned(), level, direction: FeatureDirection::Upgrade };
         let updates = vec![update(METADATA, METADATA_VERSION), update("nosuch", 1)];
-        let ask = UpdateFeatures { updates, validate_only: false, controller: BrokerId(1) };
+        let ask = UpdateFeatures { updates, validate_only: false, controller: BrokerId(1), kraft_level: 0 };
         let decision = crate::metadata::brokers::tests::step(&mut metadata, crate::metadata::Request::UpdateFeatures(ask));
         let Reply::UpdateFeatures(Err(refused)) = &decision.replies[0].1 else { panic!("{decision:?}") };
         assert!(decision.records.is_empty());

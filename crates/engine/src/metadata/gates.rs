@@ -53,7 +53,7 @@ const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, 
 pub const GATES: &[Gate] =
     &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS];
 
-/// The features of the other voters, as the active controller has just read them. `None` for a voter that did not respond.
+/// The features of the voters, as the active controller has just read them. `None` for a voter that did not respond.
 pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
 
 /// Why a feature cannot be used yet.
@@ -192,7 +192,7 @@ impl Image {
 }
 
 impl Metadata {
-    /// Replaces what is known about the other voters. It holds for the next decision only, since a voter can be downgraded at any time.
+    /// Replaces what is known about the voters. It holds for the next decision only, since a voter can be downgraded at any time.
     pub fn report_voters(&mut self, voters: VoterFeatures) {
         self.voters = voters;
     }

@@ -87,8 +87,8 @@ pub use dead_letters::CreateDeadLetterTopic;
 pub use directories::{AssignDirectories, AssignDirectoryError, LoseDirectories};
 pub use elections::{ElectLeaderError, ElectLeaders, ElectedTopic, ElectionKind};
 pub use features::{
-    FeatureDirection, FeatureFault, FeatureUpdate, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES, SupportedFeature,
-    UpdateFeatures, UpdateFeaturesError,
+    FeatureDirection, FeatureFault, FeatureUpdate, KRAFT_VERSION, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES,
+    SupportedFeature, UpdateFeatures, UpdateFeaturesError,
 };
 pub use gates::{EARLIER_RELEASES, GATES, Gate, GateError, VoterFeatures, advertised_features, features_of_release};
 pub use grace::{Grace, is_repartition_topic};

@@ -40,11 +40,11 @@ pub struct GrowTopicResult {
 pub enum GrowTopicError {
     #[error("Duplicate topic name.")]
     NamedTwice,
-    #[error("there is no topic `{name}`")]
+    #[error("This server does not host this topic-partition.")]
     Unknown { name: String },
     #[error("Topic already has {count} partition(s).")]
     Same { count: i32 },
-    #[error("cannot shrink topic `{name}` from {present} to {asked} partitions")]
+    #[error("The topic {name} currently has {present} partition(s); {asked} would not be an increase.")]
     Fewer { name: String, present: i32, asked: i32 },
     #[error(
         "{name} keeps its {present} partition(s): from their number the cluster computes where it keeps each group, producer or event, and \
@@ -53,9 +53,9 @@ pub enum GrowTopicError {
     Fixed { name: String, present: i32 },
     #[error("the folder of partition {last} would have a name of {length} bytes, and file systems take {FOLDER_NAME_MAX}")]
     FolderName { last: PartitionIndex, length: usize },
-    #[error("one request may make {MAX_PARTITIONS} partitions; ask for fewer at once")]
+    #[error("Excessively large number of partitions per request. One request may make {MAX_PARTITIONS}; ask for fewer at once")]
     TooManyPartitions,
-    #[error("{added} partitions are added and {assigned} assignments given; there must be one for each")]
+    #[error("Attempted to add {added} additional partition(s), but only {assigned} assignment(s) were specified.")]
     AssignmentCount { added: i32, assigned: usize },
     #[error(transparent)]
     Assignment(#[from] AssignmentError),

@@ -50,11 +50,11 @@ pub struct QuotaChange {
 pub enum AlterQuotasError {
     #[error("the quota entity has no components")]
     NoEntity,
-    #[error("an IP quota cannot be combined with a user or a client id")]
+    #[error("Invalid quota entity combination: an IP quota cannot be combined with a user or a client id")]
     Mixed,
     #[error("the name of a {part} is empty; leave it null for the default")]
     EmptyName { part: &'static str },
-    #[error("`{name}` is no address")]
+    #[error("`{name}` is not a valid IP address")]
     NoAddress { name: String },
     #[error("Invalid configuration key {key}")]
     Key { key: String },

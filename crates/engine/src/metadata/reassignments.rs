@@ -39,7 +39,7 @@ pub enum ReassignError {
     UnknownPartition { topic: String, index: PartitionIndex },
     #[error(transparent)]
     Assignment(#[from] AssignmentError),
-    #[error("partition {index} has {present} replicas, {asked} were asked for, and the request forbids a change of their number")]
+    #[error("The replication factor is changed from {present} to {asked}")]
     ReplicationFactor { index: PartitionIndex, present: usize, asked: usize },
     #[error("nothing is under way that could be given up")]
     NotInProgress,

@@ -94,7 +94,7 @@ pub enum TopicNameError {
 pub enum CreateTopicError {
     #[error(transparent)]
     Name(#[from] TopicNameError),
-    #[error("the metadata log is not a topic that could be made")]
+    #[error("Creation of internal topic __cluster_metadata is prohibited.")]
     MetadataLog,
     #[error("the cluster creates the topic of its audit log itself, once milena.audit.enable is true")]
     AuditLog,
@@ -102,7 +102,7 @@ pub enum CreateTopicError {
     Collides { other: String },
     #[error("`{name}` and topic `{other}` would share their directories, because the broker's file system ignores letter case")]
     SharesDirectory { name: String, other: String },
-    #[error("topic `{name}` exists")]
+    #[error("Topic '{name}' already exists.")]
     Exists { name: String },
     #[error("the request names the topic more than once")]
     NamedTwice,
@@ -110,7 +110,7 @@ pub enum CreateTopicError {
     PartitionCount { asked: i32 },
     #[error("the replication factor is at least 1, or -1 for the default; {asked} was asked for")]
     ReplicationFactor { asked: i16 },
-    #[error("one request may make {MAX_PARTITIONS} partitions; ask for fewer at once")]
+    #[error("Excessively large number of partitions per request. One request may make {MAX_PARTITIONS}; ask for fewer at once")]
     TooManyPartitions,
     #[error("with an assignment of replicas, partition count and replication factor must be -1")]
     CountsAndAssignment,
@@ -133,11 +133,14 @@ pub enum AssignmentError {
     Indexes,
     #[error("partition {index} is assigned to no broker")]
     NoBroker { index: PartitionIndex },
-    #[error("partition {index} names broker {broker} twice")]
+    #[error("The manual partition assignment includes the broker {broker} more than once.")]
     BrokerTwice { index: PartitionIndex, broker: BrokerId },
-    #[error("broker {broker} is not registered")]
+    #[error("The manual partition assignment includes broker {broker}, but no such broker is registered.")]
     UnknownBroker { broker: BrokerId },
-    #[error("partition {index} has {found} replicas, partition 0 has {expected}; all must have as many")]
+    #[error(
+        "The manual partition assignment includes a partition with {found} replica(s), but this is not consistent with previous partitions, \
+         which have {expected} replica(s)."
+    )]
     UnequalFactors { index: PartitionIndex, found: usize, expected: usize },
     #[error("every broker of partition {index} is fenced at the moment; none could lead")]
     AllFenced { index: PartitionIndex },

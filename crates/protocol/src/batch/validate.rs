@@ -99,8 +99,13 @@ pub enum BatchError {
     #[error(transparent)]
     Record(#[from] RecordError),
     /// `faults`: the first of them, in order, at most [`FAULTS_KEPT`]; `total`: how many there are, at least 1.
-    #[error("{total} records are refused")]
+    #[error("One or more records have been rejected due to {}", rejection(faults, *total))]
     Refused { faults: Vec<RecordFault>, total: usize },
+}
+
+fn rejection(faults: &[RecordFault], total: usize) -> String {
+    let is_timestamp = |fault: &RecordFault| !matches!(fault, RecordFault::KeyMissing { .. });
+    if faults.iter().any(is_timestamp) { "invalid timestamp".to_owned() } else { format!("{total} record errors") }
 }
 
 /// Why one record of a sound batch is refused, and the batch with it. `index`: which record, from 0.

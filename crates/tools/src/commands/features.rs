@@ -123,12 +123,12 @@ pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &
         }
     };
     let admin = connection.admin(context).await?;
-    // A release implies a dynamic quorum, which a static one of Milena cannot become. That must not hold back the other features.
+    // Releases before 0.11.0 do not know this feature. That must not hold back the others.
     if let Some(&level) = levels.get(KRAFT_VERSION).filter(|_| is_release_upgrade)
         && let Err(error) = admin.validate_features(&[FeatureUpdate::new(KRAFT_VERSION, level, kind)]).await
         && matches!(error.code(), Some(ErrorCode::InvalidUpdateVersion | ErrorCode::FeatureUpdateFailed))
     {
-        context.warn(format!("leaving {KRAFT_VERSION} as it is, which is normal for a static quorum: {error}"));
+        context.warn(format!("leaving {KRAFT_VERSION} as it is: {error}"));
         levels.remove(KRAFT_VERSION);
     }
     let updates: Vec<FeatureUpdate> = levels.iter().map(|(name, level)| FeatureUpdate::new(name, *level, kind)).collect();

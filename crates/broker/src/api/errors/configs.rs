@@ -18,6 +18,7 @@ impl From<AlterConfigsError> for Refusal {
     fn from(error: AlterConfigsError) -> Self {
         let code = match &error {
             AlterConfigsError::TopicName(_) => ErrorCode::InvalidTopicException,
+            AlterConfigsError::NoTopic => ErrorCode::InvalidRequest,
             AlterConfigsError::UnknownTopic { .. } => ErrorCode::UnknownTopicOrPartition,
             AlterConfigsError::Topic(topic) => return of_topic_config(topic),
             AlterConfigsError::Protected(_) => ErrorCode::PolicyViolation,

@@ -26,7 +26,7 @@ impl From<CreateTopicError> for Refusal {
                 ErrorCode::InvalidTopicException
             }
             CreateTopicError::AuditLog => ErrorCode::PolicyViolation,
-            CreateTopicError::MetadataLog => ErrorCode::TopicAuthorizationFailed,
+            CreateTopicError::MetadataLog => ErrorCode::InvalidRequest,
             CreateTopicError::Exists { .. } => ErrorCode::TopicAlreadyExists,
             CreateTopicError::NamedTwice | CreateTopicError::CountsAndAssignment => ErrorCode::InvalidRequest,
             CreateTopicError::PartitionCount { .. } => ErrorCode::InvalidPartitions,

@@ -97,11 +97,11 @@ impl Draft<'_, '_> {
         let max_size = self.turn.options.consumer.max_size;
         self.refuse_if_full(&id, ask.instance.as_ref()).map_err(|_: ConsumerHeartbeatError| JoinError::Full { max_size })?;
         self.refuse_foreign_protocol(&id, ask)?;
-        let metadata = ask.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
-        let subscription = read_subscription(self.image, &metadata).ok_or(JoinError::InconsistentProtocol)?;
         if ask.member.is_none() && ask.instance.is_none() && ask.must_know_its_id {
             return Err(JoinError::MemberIdRequired { member: id });
         }
+        let metadata = ask.protocols.first().map(|protocol| protocol.metadata.clone()).unwrap_or_default();
+        let subscription = read_subscription(self.image, &metadata).ok_or(JoinError::InconsistentProtocol)?;
         if let Some(instance) = &ask.instance {
             self.take_instance(instance, &id, ask.member.is_some())?;
         }

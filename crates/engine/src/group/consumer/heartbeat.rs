@@ -71,7 +71,7 @@ pub(in crate::group) fn validate(ask: &ConsumerHeartbeat, offered: &[String]) ->
         return refuse("the member id is empty");
     }
     if ask.group.as_str().is_empty() {
-        return refuse("the group id is empty");
+        return refuse("GroupId can't be empty.");
     }
     if is_empty(ask.instance.as_ref().map(InstanceId::as_str)) {
         return refuse("the instance id is empty");

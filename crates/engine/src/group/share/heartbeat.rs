@@ -9,7 +9,7 @@ use twox_hash::XxHash3_64;
 
 use super::{Draft, ShareGroupError, ShareProfile, ShareReply, StateWork};
 use crate::group::names::NAME_MAX;
-use crate::group::records::{ShareFact, TargetEpoch};
+use crate::group::records::{GroupEpoch, ShareFact, TargetEpoch};
 use crate::group::timers::Timer;
 use crate::group::{Assignment, Cause, GroupId, MemberId, TopicName};
 use crate::metadata::{ConfigResource, Topic};
@@ -40,7 +40,7 @@ impl ShareHeartbeat {
         let fault = if self.member.as_str().trim().is_empty() {
             "the member ID is empty"
         } else if group.as_str().trim().is_empty() {
-            "the group ID is empty"
+            "GroupId can't be empty."
         } else if group.as_str().len().max(self.member.as_str().len()).max(self.client_id.len()) > NAME_MAX {
             "the group, member or client ID is longer than 32767 bytes"
         } else if self.rack.as_ref().is_some_and(|rack| rack.trim().is_empty()) {
@@ -68,8 +68,13 @@ impl Draft<'_, '_> {
         self.extend_session(&id);
         let cause = self.update_profile(heartbeat);
         if let Some(cause) = cause.or_else(|| (self.metadata_hash() != self.group.epoch.metadata_hash).then_some(Cause::TopicsChanged)) {
-            self.bump_epoch();
-            self.turn.rebalances(cause);
+            if cause == Cause::TopicsChanged && self.deferral().is_some() {
+                // The deferred assignment will cover this change too.
+                self.record(ShareFact::Epoch(Some(GroupEpoch { metadata_hash: self.metadata_hash(), ..self.group.epoch })));
+            } else {
+                self.bump_epoch();
+                self.turn.rebalances(cause);
+            }
         }
         let work = if is_repeated { StateWork::default() } else { self.missing_state() };
         // An assignment without the missing partitions would delay the next one by the assignment interval.
@@ -155,18 +160,22 @@ impl Draft<'_, '_> {
         cause
     }
 
+    /// How long the assignment interval still defers an assignment that is due.
+    fn deferral(&self) -> Option<Duration> {
+        let elapsed = self.turn.now.wall.get() - self.group.target_epoch.assigned_at.get();
+        // If the wall clock has gone back, the interval counts as over.
+        let elapsed = u64::try_from(elapsed).map_or(Duration::MAX, Duration::from_millis);
+        let wait = self.options().assignment_interval.saturating_sub(elapsed);
+        (self.group.assignment_epoch() < self.group.epoch() && !wait.is_zero()).then_some(wait)
+    }
+
     /// Returns how long the assignment interval still defers a new assignment.
     fn update_target(&mut self) -> Option<Duration> {
-        if self.group.assignment_epoch() >= self.group.epoch() {
-            return None;
+        let wait = self.deferral();
+        if wait.is_some() || self.group.assignment_epoch() >= self.group.epoch() {
+            return wait;
         }
         let now = self.turn.now.wall;
-        // If the wall clock has gone back, the interval counts as over.
-        let elapsed = u64::try_from(now.get() - self.group.target_epoch.assigned_at.get()).map_or(Duration::MAX, Duration::from_millis);
-        let wait = self.options().assignment_interval.saturating_sub(elapsed);
-        if !wait.is_zero() {
-            return Some(wait);
-        }
         for (member, target) in self.assign() {
             if self.group.targets.get(&member) != Some(&target) {
                 self.record(ShareFact::Target(member, Some(target)));

@@ -120,14 +120,13 @@ impl Heartbeat {
         let tags_bytes: usize = self.tags.iter().flatten().map(|(key, value)| key.len() + value.len() + 4).sum();
         let faults = [
             (self.member.as_str().is_empty(), "the member ID is empty"),
-            (self.group.as_str().is_empty(), "the group ID is empty"),
+            (self.group.as_str().is_empty(), "GroupId can't be empty."),
             (self.rack.as_deref() == Some(""), "the rack ID is empty"),
             (self.client_id.len() > NAME_MAX, "the client ID is too long"),
             (tags_bytes > TAGS_BYTES_MAX, "the client tags exceed 16 KiB"),
             (self.epoch < LEAVING, "the member epoch is below -1"),
             (joins && self.rebalance_timeout.is_none(), "a joining member must send a rebalance timeout"),
             (joins && self.owned != Some(Tasks::default()), "a joining member must send empty lists of tasks"),
-            (joins && self.process.as_ref().is_none_or(String::is_empty), "a joining member must send its process ID"),
             (joins && self.topology.is_none(), "a joining member must send its topology"),
             (!joins && self.topology.is_some(), "only a joining member may send a topology"),
         ];
@@ -255,7 +254,9 @@ impl Draft<'_, '_> {
 
     /// Records the member's profile if it has changed, which is a reason to rebalance.
     fn update_member(&mut self, request: &Heartbeat, known: Option<&Member>) -> Option<Cause> {
-        let before = known.map(|member| member.profile.clone()).unwrap_or_default();
+        // A member that names no process is one by itself.
+        let alone = || Profile { process: request.member.to_string(), ..Profile::default() };
+        let before = known.map_or_else(alone, |member| member.profile.clone());
         let profile = Profile {
             rack: request.rack.clone().or(before.rack),
             client_id: request.client_id.clone(),

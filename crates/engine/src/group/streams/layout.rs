@@ -49,7 +49,7 @@ impl Layout {
             }
         }
         if !absent.is_empty() {
-            layout.problem = Some(Status::MissingSourceTopics(format!("source topics do not exist: {}", list(absent.iter()))));
+            layout.problem = Some(Status::MissingSourceTopics(format!("Source topics {} are missing.", list(absent.iter()))));
             return Ok(layout);
         }
         derive_repartition_counts(topology, &mut layout.partitions)?;
@@ -86,7 +86,7 @@ impl Layout {
             return Ok(tasks);
         }
         let names = list(self.missing.iter().map(|topic| &topic.name));
-        Err(Status::MissingInternalTopics(format!("internal topics do not exist yet: {names}")))
+        Err(Status::MissingInternalTopics(format!("Internal topics are missing: {names}")))
     }
 
     fn missing_topics(&self, topology: &Topology, image: &Image) -> Result<Vec<InternalTopic>, Status> {

@@ -134,7 +134,7 @@ fn tasks_wait_for_source_topics_and_internal_topics() {
     let shell = &mut Shell::new();
     set_metadata(shell, &[], &EAGER);
     let response = send(shell, join("a")).unwrap();
-    assert_eq!(response.statuses, [Status::MissingSourceTopics("source topics do not exist: orders".to_owned())]);
+    assert_eq!(response.statuses, [Status::MissingSourceTopics("Source topics orders are missing.".to_owned())]);
     assert_eq!((response.missing_topics, describe(shell).state), (vec![], State::NotReady));
     set_metadata(shell, &[("orders", 2)], &EAGER);
     let response = send(shell, heartbeat("a", 2)).unwrap();
@@ -216,9 +216,10 @@ fn a_group_without_members_takes_a_new_topology_and_keeps_its_offsets() {
 }
 
 #[test]
-fn a_member_needs_a_process_id_and_tags_that_fit_a_record() {
+fn a_member_needs_no_process_id_but_tags_that_fit_a_record() {
+    assert!(send(&mut shell(), Heartbeat { process: None, ..join("a") }).is_ok());
     let tags = Some(BTreeMap::from([("zone".to_owned(), "x".repeat(20_000))]));
-    for request in [Heartbeat { process: None, ..join("a") }, Heartbeat { tags, ..join("a") }] {
+    for request in [Heartbeat { tags, ..join("a") }, join("")] {
         assert!(matches!(send(&mut shell(), request), Err(HeartbeatError::Invalid(_))));
     }
 }

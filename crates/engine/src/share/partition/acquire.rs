@@ -123,7 +123,11 @@ impl SharePartition {
                 acquisition.is_complete = acquisition.count > 0;
                 break;
             }
-            let throttle = if is_last_attempt { Some(1) } else { self.throttle(ticket.count, run.count()) };
+            let throttle = if is_last_attempt {
+                Some(1)
+            } else {
+                self.throttle(ticket.count, if self.config.is_work_queue { run } else { batch }.count())
+            };
             acquisition.is_complete = throttle.is_some();
             if throttle.is_some() && acquisition.count > 0 {
                 break;
@@ -169,8 +173,10 @@ impl SharePartition {
         room
     }
 
+    /// As in Kafka, a group with a limit of 2 returns a released batch whole, unless it is a work queue.
     fn is_last_attempt(&self, ticket: Ticket) -> bool {
-        ticket.count >= (self.config.delivery_limit - 1).max(1)
+        let isolates = self.config.is_work_queue || self.config.delivery_limit > 2;
+        isolates && ticket.count >= (self.config.delivery_limit - 1).max(1)
     }
 
     /// How many of `records` with `count` failed deliveries a fetch may take, and then nothing else. One poison record must not use up

@@ -13,6 +13,8 @@ from rig import packages
 
 HERE = Path(__file__).resolve().parent
 SMALL_JVM = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+# Kafka's MiniKdc reloads the JVM's Kerberos configuration.
+KERBEROS = "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED"
 ISOLATED = ["unshare", "-rnp", "--fork", "--kill-child", "--mount-proc", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
 CLASS_SECONDS = 1800
 
@@ -54,7 +56,7 @@ class Runner:
             "suite.options": "\n".join(options),
         }
         agent = next(jar for jar in jars if "mockito-core" in jar)
-        self.java = ["java", *SMALL_JVM, f"-javaagent:{agent}", *(f"-D{name}={value}" for name, value in properties.items()), "-cp", class_path]
+        self.java = ["java", *SMALL_JVM, KERBEROS, f"-javaagent:{agent}", *(f"-D{name}={value}" for name, value in properties.items()), "-cp", class_path]
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("KAFKA_", "MILENA"))}
         self.environment |= {"MILENA": str(milena.resolve())} if milena else {}
         self.out, self.jobs, self.results = out, jobs, out / "results.tsv"

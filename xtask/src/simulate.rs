@@ -25,6 +25,8 @@ const FIXED_DAMAGE: u64 = 5400;
 const FIXED_CUTS: u64 = 500;
 /// Each scenario of the leave world with twelve timings.
 const FIXED_LEAVE: u64 = 192;
+/// Each case of the majority world with three timings.
+const FIXED_MAJORITY: u64 = 270;
 /// Killed nodes leave about 1.5 MB per seed allocated, so one process runs only this many.
 const CLUSTER_SEEDS_PER_PROCESS: u64 = 250;
 /// Worlds at once.
@@ -41,6 +43,7 @@ pub fn simulate(root: &Path, fresh: &str) -> Result<()> {
     run_cluster_seeds(root, &simulator, "damage", FIXED_DAMAGE)?;
     run_cluster_seeds(root, &simulator, "cuts", FIXED_CUTS)?;
     run_cluster_seeds(root, &simulator, "leave", FIXED_LEAVE)?;
+    run_cluster_seeds(root, &simulator, "majority", FIXED_MAJORITY)?;
     random_seeds(root, fresh)?;
     injected_bugs(root)
 }
@@ -56,6 +59,7 @@ pub fn quick(root: &Path) -> Result<()> {
         .into_iter()
         .try_for_each(|seeds| run(root, &simulator, &["--jobs", JOBS, "--world", "cuts", "--seeds", seeds]))?;
     run_cluster_seeds(root, &simulator, "leave", 16)?;
+    run_cluster_seeds(root, &simulator, "majority", 90)?;
     run_cluster_seeds(root, &simulator, "tier", 12)?;
     run_cluster_seeds(root, &simulator, "restore", 38)?;
     run_cluster_seeds(root, &simulator, "link", 6)

@@ -113,8 +113,8 @@ struct DependenciesArguments {
 }
 
 fn earlier_releases() -> Vec<PossibleValue> {
-    let commit = |release: &str| (release == "0.3.0").then_some("afcace05");
-    EARLIER_RELEASES.iter().rev().map(|release| PossibleValue::new(*release).aliases(commit(release))).collect()
+    let with_commit = |value: PossibleValue| if value.get_name() == "0.3.0" { value.alias("afcace05") } else { value };
+    EARLIER_RELEASES.iter().rev().copied().map(PossibleValue::new).map(with_commit).collect()
 }
 
 /// Does what the words ask for; a failure is told as an error.

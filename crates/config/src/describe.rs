@@ -67,7 +67,17 @@ pub fn topic(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let effective = levels.effective();
     let is_hidden = |row: &OptionRow| row.internal || row.own && row.name != topic::DURABILITY.row.name;
     let listed = topic::rows().filter(|row| !is_hidden(row) || overrides.contains_key(row.name));
-    listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).collect()
+    listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).map(without_inherited_majority).collect()
+}
+
+/// A topic that was created before the broker's default became `majority` runs as `power-safe`.
+fn without_inherited_majority(entry: Entry) -> Entry {
+    let is_inherited = entry.name == topic::DURABILITY.row.name && entry.source != Source::Topic;
+    if is_inherited && entry.value.as_deref() == Some(crate::topic_config::MAJORITY) {
+        Entry { value: Some("power-safe".to_owned()), source: Source::Default, synonyms: Vec::new(), ..entry }
+    } else {
+        entry
+    }
 }
 
 /// The options of a group with these overrides, by name. Those that Kafka lacks are listed only when they are set.
@@ -134,7 +144,7 @@ fn of_broker(name: &str, levels: &Levels, effective: &Settings) -> Entry {
         name: name.to_owned(),
         value: value.filter(|_| !sensitive),
         source: synonyms.first().map_or(Source::Default, |given| given.source),
-        read_only: broker::row(name).is_none_or(|row| row.update == Update::ReadOnly),
+        read_only: broker::row(name).map_or(!crate::dynamic::RATES.contains(&name), |row| row.update == Update::ReadOnly),
         sensitive,
         kind: row.map(|row| row.kind).or(kind_without_row(name)),
         documentation: row.map(OptionRow::doc),

@@ -84,8 +84,8 @@ options! { KAFKA:
 }
 
 options! { OWN:
-    /// What an acknowledgement with acks=all promises for this topic; see the broker option of the same name.
-    DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, OnResource, Works, own
+    /// What an acknowledgement with acks=all promises for this topic; see the broker option of the same name. `majority` is fixed at creation.
+    DURABILITY: string "durability" = "power-safe", OneOf(&["majority", "page-cache", "power-safe"]), High, OnResource, Works, own
         => [broker::DURABILITY.times(1)];
     /// Whether share groups may write their dead letters to this topic.
     DEAD_LETTER_GROUP_ENABLE: boolean "errors.deadletterqueue.group.enable" = "false", Any, Medium, OnResource, Works, own;

@@ -93,8 +93,16 @@ pub enum TimestampType {
 pub enum Durability {
     /// Every in-sync replica has handed the bytes to its operating system.
     PageCache,
-    /// Every in-sync replica has them on stable storage.
+    /// Every in-sync replica has them on stable storage, or all but one if the topic [`is_majority`].
     PowerSafe,
+}
+
+/// The value of `durability` with which a commit need not wait for the slowest disk.
+pub const MAJORITY: &str = "majority";
+
+/// Whether a topic has `durability=majority`. The broker's default does not count, because a new topic stores it as an override.
+pub fn is_majority(overrides: &Overrides) -> bool {
+    overrides.get(topic::DURABILITY.row.name).is_some_and(|value| value.trim() == MAJORITY)
 }
 
 /// Why an override is refused.
@@ -206,7 +214,7 @@ impl Values<'_> {
             compression_lz4_level: self.get(topic::COMPRESSION_LZ4_LEVEL),
             compression_zstd_level: self.get(topic::COMPRESSION_ZSTD_LEVEL),
             delete_retention_ms: self.get(topic::DELETE_RETENTION_MS),
-            durability: if self.get(topic::DURABILITY) == "power-safe" { Durability::PowerSafe } else { Durability::PageCache },
+            durability: if self.get(topic::DURABILITY) == "page-cache" { Durability::PageCache } else { Durability::PowerSafe },
             file_delete_delay_ms: self.get(topic::FILE_DELETE_DELAY_MS),
             flush_messages: self.get(topic::FLUSH_MESSAGES),
             flush_ms: self.get(topic::FLUSH_MS),

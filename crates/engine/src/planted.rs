@@ -99,6 +99,10 @@ pub enum Planted {
     LeaveBelowFloor,
     /// A member that hangs counts among those that make a marked follower spare (R12).
     SpareBesideHungMember,
+    /// Recovery trusts one holder of a topic with `durability=majority`.
+    OneHolderSuffices,
+    /// A replica joins the ISR with records that it has only written (R13).
+    JoinBeforeDurable,
 }
 
 /// Whether this build can plant bugs.

@@ -3,7 +3,6 @@
 //! The cluster world toggles the option under random faults, with `min.insync.replicas=2`. This world has the default timeouts, both usual
 //! minimums, and checks on latency. The seed chooses the [`Scenario`], the minimum, the kind of slow disk and the timing.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,17 +10,13 @@ use milena_config::dynamic::LEAVE_ISR;
 use milena_engine::metadata::Partition;
 use milena_engine::types::PartitionIndex;
 use milena_os::entropy::Random;
-use milena_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
-use milena_testkit::{TestCluster, batches, requests, simulate};
+use milena_testkit::{TestCluster, simulate};
 
-use crate::check::Violation;
 use crate::outcome::Outcome;
+use crate::single_writer::{Checked, TOPIC, Writer, check, reassign};
 use crate::table::Table;
 
-const TOPIC: &str = "t";
 /// Between two writes.
 const PAUSE: Duration = Duration::from_millis(100);
 const SLOW_WRITE: Duration = Duration::from_millis(300);
@@ -50,15 +45,7 @@ struct Run {
     leader: i32,
     other: i32,
     marked: i32,
-    writes: u64,
-    /// The number of each acknowledged write, by offset.
-    acknowledged: BTreeMap<i64, u64>,
-}
-
-type Checked = Result<(), Violation>;
-
-fn check(holds: bool, invariant: &'static str, what: String) -> Checked {
-    if holds { Ok(()) } else { Err(Violation { invariant, what }) }
+    writer: Writer,
 }
 
 /// Runs the world of `seed`. Sixteen consecutive seeds have every combination.
@@ -80,19 +67,11 @@ pub(crate) fn run(seed: u64) -> Outcome {
             let leader = cluster.wait_for_leader(TOPIC, 0).await;
             let followers: Vec<i32> = isr(&cluster).into_iter().filter(|id| *id != leader).collect();
             let disk_pauses = seed % 16 >= 8;
-            let mut run = Run {
-                cluster,
-                random,
-                disk_pauses,
-                leader,
-                other: followers[0],
-                marked: followers[1],
-                writes: 0,
-                acknowledged: BTreeMap::new(),
-            };
+            let mut run =
+                Run { cluster, random, disk_pauses, leader, other: followers[0], marked: followers[1], writer: Writer::default() };
             let checked = run.play(scenario).await;
             let violations = checked.err().into_iter().chain(run.records_survive().await.err()).collect();
-            Outcome { operations: run.writes, crashes: 0, trace: run.cluster.network().trace(), violations, table: Table::default() }
+            Outcome { operations: run.writer.writes, crashes: 0, trace: run.cluster.network().trace(), violations, table: Table::default() }
         }),
     )
 }
@@ -165,10 +144,7 @@ impl Run {
         let replicas = isr(&self.cluster);
         let added = self.cluster.broker_ids().into_iter().find(|id| !replicas.contains(id)).expect("there is a fourth broker");
         self.mark(added).await;
-        let target = ReassignablePartition { replicas: Some(vec![self.leader, self.other, added]), ..Default::default() };
-        let topic = ReassignableTopic { name: TOPIC.to_owned(), partitions: vec![target], ..Default::default() };
-        let request = AlterPartitionReassignmentsRequest { timeout_ms: 5000, topics: vec![topic], ..Default::default() };
-        self.cluster.client(self.leader).await.call(&request, 0).await.expect("the leader responds");
+        reassign(&self.cluster, self.leader, vec![self.leader, self.other, added]).await;
         self.write_for(LEAVE_TIME).await;
         let state = published(&self.cluster);
         check(state.adding.is_empty() && state.replicas.iter().any(|id| id.get() == added), "reassignment_completes", format!("{state:?}"))
@@ -196,31 +172,14 @@ impl Run {
 
     /// Returns the latency, or `None` if the write is not acknowledged within `limit`.
     async fn write(&mut self, limit: Duration) -> Option<Duration> {
-        self.writes += 1;
-        let began = self.cluster.os().clock.monotonic();
-        let request = requests::produce(TOPIC, batches::of_values(0, &[&self.writes.to_be_bytes()]));
-        let mut client = self.cluster.client(self.leader).await;
-        let response = tokio::time::timeout(limit, client.call(&request, 12)).await.ok()?.ok()?;
-        let result = response.responses.first()?.partition_responses.first().filter(|result| result.error_code == 0)?;
-        self.acknowledged.insert(result.base_offset, self.writes);
-        Some(self.cluster.os().clock.monotonic() - began)
+        self.writer.write(&self.cluster, self.leader, limit).await
     }
 
     async fn records_survive(&mut self) -> Checked {
         self.cluster.disk(self.marked).set_latency(Duration::ZERO..=Duration::ZERO);
         self.cluster.os().clock.sleep(RESUME_TIME).await;
         let leader = self.cluster.wait_for_leader(TOPIC, 0).await;
-        let response = self.cluster.client(leader).await.call(&requests::fetch(TOPIC, 0, 1 << 20), 12).await.expect("the leader responds");
-        let stored = batches::read(&response.responses[0].partitions[0].records).expect("valid batches");
-        let is_stored = |(offset, number): &(&i64, &u64)| {
-            stored.iter().any(|record| record.offset == **offset && record.value.as_deref() == Some(&number.to_be_bytes()[..]))
-        };
-        let lost: Vec<_> = self.acknowledged.iter().filter(|write| !is_stored(write)).collect();
-        check(
-            lost.is_empty(),
-            "records_survive",
-            format!("leader {leader} lacks {} acknowledged writes, such as {:?}", lost.len(), lost.first()),
-        )
+        self.writer.records_survive(&self.cluster, leader).await
     }
 }
 

@@ -13,7 +13,7 @@ use milena_sim::table::Table;
 use milena_sim::world::World;
 
 const USAGE: &str =
-    "milena-sim [--jobs N] [--world log|broker|cluster|link|damage|cuts|tier|restore|leave] [--plant BUG] (--seed N [--log] | --seeds A..B | --fresh COUNT) [--table [--at-least N]]
+    "milena-sim [--jobs N] [--world log|broker|cluster|link|damage|cuts|tier|restore|leave|majority] [--plant BUG] (--seed N [--log] | --seeds A..B | --fresh COUNT) [--table [--at-least N]]
 milena-sim [--jobs N] [--world WORLD] --planted-all      plants every bug, each until a seed finds it
 
 Without --world, seeds run the log and broker worlds. --log prints each node's log, filtered by MILENA_TEST_LOG if that is set.";

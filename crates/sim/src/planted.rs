@@ -161,6 +161,22 @@ impl Bug {
         line("spare-beside-hung-member", "a hung member keeps a marked follower out", World::Leave, Planted::SpareBesideHungMember),
     ];
 
+    /// The bugs in `durability=majority`.
+    const MAJORITY: [Self; 2] = [
+        line(
+            "one-holder-suffices",
+            "recovery elects a holder that may lack committed records",
+            World::Majority,
+            Planted::OneHolderSuffices,
+        ),
+        line(
+            "join-before-durable",
+            "a replica joins the ISR with records that are not durable",
+            World::Majority,
+            Planted::JoinBeforeDurable,
+        ),
+    ];
+
     /// The bugs of every world.
     pub fn of_all_worlds() -> Vec<Self> {
         [
@@ -174,6 +190,7 @@ impl Bug {
             &Self::TIER,
             &Self::TRANSIT,
             &Self::LEAVING,
+            &Self::MAJORITY,
         ]
         .concat()
     }

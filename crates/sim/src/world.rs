@@ -8,7 +8,9 @@ use crate::check::Violation;
 use crate::outcome::Outcome;
 use crate::planted::{self, Bug};
 use crate::table::Table;
-use crate::{broker_world, cluster_world, cut_world, damage_world, leave_world, link_world, log_world, restore_world, tier_world};
+use crate::{
+    broker_world, cluster_world, cut_world, damage_world, leave_world, link_world, log_world, majority_world, restore_world, tier_world,
+};
 
 /// See the module of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +24,7 @@ pub enum World {
     Tier,
     Restore,
     Leave,
+    Majority,
 }
 
 impl World {
@@ -31,7 +34,7 @@ impl World {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
-            .chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts, Self::Tier, Self::Restore, Self::Leave])
+            .chain([Self::Cluster, Self::Link, Self::Damage, Self::Cuts, Self::Tier, Self::Restore, Self::Leave, Self::Majority])
             .find(|world| world.name() == name)
     }
 
@@ -46,6 +49,7 @@ impl World {
             Self::Tier => "tier",
             Self::Restore => "restore",
             Self::Leave => "leave",
+            Self::Majority => "majority",
         }
     }
 
@@ -74,6 +78,7 @@ impl World {
             Self::Damage => damage_world::run(seed),
             Self::Cuts => cut_world::run(seed),
             Self::Leave => leave_world::run(seed),
+            Self::Majority => majority_world::run(seed),
         };
         let none = || Outcome { operations: 0, crashes: 0, trace: 0, violations: Vec::new(), table: Table::default() };
         let mut outcome = panic::catch_unwind(run).unwrap_or_else(|_| none());

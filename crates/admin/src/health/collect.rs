@@ -165,6 +165,7 @@ fn disk(directory: LogDir) -> DiskReport {
     DiskReport {
         is_saturated: None,
         recurring_write_ms: None,
+        shortest_write_ms: None,
         is_metadata_only: false,
         is_offline: directory.error.is_some(),
         total_inodes: None,

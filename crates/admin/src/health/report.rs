@@ -207,6 +207,9 @@ pub struct DiskReport {
     /// The duration that a write or an fsync has reached in each of two recent windows of ten seconds. `None` without such writes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recurring_write_ms: Option<u64>,
+    /// The duration of the fastest write in those windows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortest_write_ms: Option<u64>,
 }
 
 /// The cluster as one node sees it.

@@ -485,3 +485,16 @@ fn a_slow_broker_that_the_controller_hears_is_not_called_down() {
         assert_eq!(assess(&view).findings[0].code, expected);
     }
 }
+
+#[test]
+fn only_a_disk_with_a_far_higher_latency_than_the_others_is_named_without_a_leader_s_report() {
+    for (latencies, is_named) in [([1, 0, 20], true), ([1, 1, 8], false), ([15, 18, 20], false), ([1, 20, 20], false)] {
+        let mut view = delayed([None; 3]);
+        report(&mut view, 1).commit_delay = None;
+        for (id, ms) in (1..).zip(latencies) {
+            report(&mut view, id).disks[0].shortest_write_ms = Some(ms);
+        }
+        let named: Vec<_> = assess(&view).findings.iter().map(|finding| finding.node).collect();
+        assert_eq!(named, if is_named { vec![Some(3)] } else { vec![] }, "{latencies:?}");
+    }
+}

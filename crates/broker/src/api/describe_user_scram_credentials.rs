@@ -33,11 +33,15 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeUserScramCred
         };
         let found: Vec<_> = [ScramMechanism::Sha256, ScramMechanism::Sha512].into_iter().filter_map(info).collect();
         let (error, message, credential_infos) = match (is_repeated, found.is_empty()) {
-            (true, _) => (ErrorCode::DuplicateResource, Some("the request names this user more than once"), Vec::new()),
-            (false, true) => (ErrorCode::ResourceNotFound, Some("the user has no SCRAM credential"), found),
+            (true, _) => (
+                ErrorCode::DuplicateResource,
+                Some("Cannot describe SCRAM credentials for the same user twice in a single request"),
+                Vec::new(),
+            ),
+            (false, true) => (ErrorCode::ResourceNotFound, Some("Attempt to describe a user credential that does not exist"), found),
             (false, false) => (ErrorCode::None, None, found),
         };
-        let (error_code, error_message) = (error.code(), message.map(str::to_owned));
+        let (error_code, error_message) = (error.code(), message.map(|message| format!("{message}: {user}")));
         DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos, ..Default::default() }
     };
     DescribeUserScramCredentialsResponse {

@@ -144,6 +144,8 @@ fn disks(replicas: &Replicas) -> Vec<DiskReport> {
             report.is_saturated = directories.journal(path).map(|journal| journal.load().is_saturated(journal.now()));
             report.recurring_write_ms =
                 directories.journal(path).and_then(|journal| journal.load().recurring_wait(journal.now())).map(millis);
+            report.shortest_write_ms =
+                directories.journal(path).and_then(|journal| journal.load().shortest_wait(journal.now())).map(millis);
         }
         report
     };

@@ -17,7 +17,8 @@ impl Controller {
             return VoterFeatures::new();
         }
         let image = self.quorum.applied.borrow().image.clone();
-        if !image.may_open_gate(request) && !image.may_open_undelete(request, &self.quorum.config.settings) {
+        let settings = &self.quorum.config.settings;
+        if !image.may_open_gate(request) && !image.may_open_undelete(request, settings) && !image.may_open_majority(request, settings) {
             return VoterFeatures::new();
         }
         let others = self.voters().into_iter().filter(|(id, _)| *id != broker_id(self.quorum.node()));

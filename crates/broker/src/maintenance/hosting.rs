@@ -206,8 +206,10 @@ fn assign<'a>(maintenance: &Maintenance, image: &Image, partitions: impl IntoIte
         let Some(topic) = image.topic_or_held(partition.topic_id) else { continue };
         let Some(published) = topic.partitions.get(&partition.index).filter(|published| published.replicas.contains(&me)) else { continue };
         partition.site().files.set_dormant(topic.is_held());
-        let min_isr = image.min_insync_replicas(partition.name_in(image), published, &maintenance.node.config.settings);
-        partition.assign(&maintenance.replicas, image, Assignment { me, published, min_isr }, &mut woken);
+        let (name, settings) = (partition.name_in(image), &maintenance.node.config.settings);
+        let min_isr = image.min_insync_replicas(name, published, settings);
+        let by_majority = image.commits_by_majority(name, settings);
+        partition.assign(&maintenance.replicas, image, Assignment { me, published, min_isr, by_majority }, &mut woken);
         if published.directory(me) != mover::directory_of(&maintenance.replicas, partition) && !partition.is_moving() {
             maintenance.mover.on_misplaced(partition);
         }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use milena_engine::types::Offset;
-use milena_protocol::RawTaggedField;
-use milena_protocol::extensions;
+use milena_engine::replica::pipeline::Written;
+use milena_engine::types::{LeaderEpoch, Offset};
+use milena_protocol::{RawTaggedField, Uuid, extensions};
 
 /// What a follower asks of its leader. It is sent as the rack ID, which only a consumer's fetch uses otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,4 +54,21 @@ pub(crate) fn start_field(start: Offset) -> RawTaggedField {
 
 pub(crate) fn start_in(fields: &[RawTaggedField]) -> Option<Offset> {
     Some(Offset(i64::from_be_bytes(extensions::PIPELINED_START.find(fields)?[..].try_into().ok()?)))
+}
+
+/// Tells a written end from the ID of a directory.
+const WRITTEN_MARK: u128 = 0x7772_6974;
+
+/// A follower's written end as the partition's directory ID, which only the metadata quorum's fetches use otherwise.
+pub(crate) fn written_field(written: Written) -> Uuid {
+    let epoch = u128::from(written.last_epoch.get().cast_unsigned());
+    let end = u128::from(written.end.get().cast_unsigned());
+    Uuid((WRITTEN_MARK << 96 | epoch << 64 | end).to_be_bytes())
+}
+
+pub(crate) fn written_in(field: Uuid) -> Option<Written> {
+    let (mark, rest) = field.0.split_first_chunk()?;
+    let (epoch, end) = rest.split_first_chunk()?;
+    let written = Written { end: Offset(i64::from_be_bytes(end.try_into().ok()?)), last_epoch: LeaderEpoch(i32::from_be_bytes(*epoch)) };
+    (u128::from(u32::from_be_bytes(*mark)) == WRITTEN_MARK).then_some(written)
 }

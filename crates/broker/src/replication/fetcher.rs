@@ -7,6 +7,9 @@
 //! - If the round trip is long, or its disk is slow or shared with bulk work, it pipelines (`engine/replica/pipeline`): the leader continues after what it has sent,
 //!   and a request follows each write. Over a long distance, requests also follow at a fixed pace while records arrive.
 //!
+//! A fetcher with a partition of `durability=majority` always pipelines, so that it can report records that are written but not durable.
+//! It does so only if their fsync takes longer than [`WRITTEN_DELAY`], which spares a healthy disk the extra requests.
+//!
 //! A fetcher on the route through the object store stays in lock step, and paces the requests that ask for that route.
 //!
 //! With `milena.replication.interval.ms`, a fetcher in either mode keeps that interval between its requests while the responses are small.
@@ -60,6 +63,8 @@ use crate::runtime::waiters::{Registration, Signal};
 const FETCH_VERSION: i16 = 17;
 /// How long a fetcher in lock step waits for the disk before it continues without the partitions that are still flushing.
 const FLUSH_WAIT: Duration = Duration::from_millis(200);
+/// How long a fetcher waits for an fsync before it reports the records as written.
+const WRITTEN_DELAY: Duration = Duration::from_millis(2);
 /// Leaves room for requests whose responses are queued behind large ones.
 const IN_FLIGHT_MAX: usize = REQUESTS_PER_ROUND_TRIP as usize + 4;
 /// A pipelined response has this fraction of `replica.fetch.response.max.bytes`, which bounds the bytes in flight.
@@ -99,6 +104,8 @@ pub(super) struct Fetcher {
     is_in_transfer: bool,
     /// Some append is not acknowledged yet.
     owes_acknowledgement: bool,
+    /// When the next request must report written records, if their fsync has not caused one by then.
+    written_due: Option<Monotonic>,
     /// Until then, more records are likely.
     busy_until: Monotonic,
     /// No request is sent before this time, except for a new partition.
@@ -164,6 +171,7 @@ impl Fetcher {
             is_interruptible: false,
             is_in_transfer: false,
             owes_acknowledgement: false,
+            written_due: None,
             busy_until: Monotonic::default(),
             interval_ends: Monotonic::default(),
             large_response_at: Monotonic::default(),
@@ -326,10 +334,11 @@ impl Fetcher {
         }
         let has_slow_disk = self.replicas.log_directories.journals().any(|journal| journal.is_slow_for_lock_step());
         let gains = self.round_trip.is_worth_pipelining() || (has_slow_disk && self.round_trip.is_known());
-        let pipelines = !self.has_discarded && self.session.is_open() && gains;
+        let reports_written = self.slots.has_majority() && self.round_trip.is_known();
+        let pipelines = !self.has_discarded && self.session.is_open() && (gains || reports_written);
         let continues = pipelines && self.mode == FetchMode::Pipelined;
-        let deadline = self.replicas.node.monotonic() + FLUSH_WAIT;
-        while !continues && self.slots.is_flushing() {
+        let deadline = self.replicas.node.monotonic() + if continues { WRITTEN_DELAY } else { FLUSH_WAIT };
+        while !(continues && gains) && self.slots.is_flushing() {
             if clock.timeout_at(deadline.0, self.signal.raised()).await.is_none() {
                 self.slots.forget_flushes();
             }
@@ -355,6 +364,7 @@ impl Fetcher {
         let clock = self.replicas.node.os.clock.clone();
         self.sent += 1;
         self.has_added = false;
+        self.written_due = None;
         self.is_in_transfer = true;
         self.session.begin_after(&mut self.request, self.in_flight.len());
         if !self.slots.is_empty() {
@@ -453,12 +463,13 @@ impl Fetcher {
         let is_busy = self.owes_acknowledgement || now < self.busy_until;
         let is_in_interval = now < self.interval_ends;
         let paced_until = if is_in_interval { self.interval_ends } else { latest.sent_at + self.round_trip.pace() };
-        let due = Some(paced_until).filter(|_| may_send && is_busy);
+        let has_room = self.in_flight.len() < REQUESTS_PER_ROUND_TRIP as usize / 2;
+        let written_due = self.written_due.filter(|_| has_room && !is_in_interval);
+        let due = Some(written_due.map_or(paced_until, |due| due.min(paced_until))).filter(|_| may_send && is_busy);
         if due.is_some_and(|due| due <= now) || (may_send && self.has_added) {
             return Ok(None);
         }
         // Sparse records are acknowledged at once. Under load, that would use up the window in bursts.
-        let has_room = self.in_flight.len() < REQUESTS_PER_ROUND_TRIP as usize / 2;
         let awaits_flush = may_send && self.owes_acknowledgement && has_room && !is_in_interval;
         let deadline = oldest.sent_at.max(self.heard_at) + oldest.timeout;
         let until = due.map_or(deadline, |due| due.min(deadline));
@@ -500,6 +511,9 @@ impl Fetcher {
         self.release_departed();
         if applied.has_appended {
             (self.owes_acknowledgement, self.busy_until) = (true, self.heard_at + self.round_trip.get());
+        }
+        if applied.has_written {
+            self.written_due.get_or_insert(self.heard_at + WRITTEN_DELAY);
         }
         self.has_discarded |= applied.has_discarded;
         if !self.in_flight.is_empty() {

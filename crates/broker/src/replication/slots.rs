@@ -31,7 +31,7 @@ use crate::replica::partition::Partition;
 use crate::replica::partition::following::{Position, Readiness, Response};
 use crate::replica::partition::turn::Turns;
 use crate::replica::peers::{Action, Peers};
-use crate::replica::pipeline::start_in;
+use crate::replica::pipeline::{start_in, written_field};
 use crate::runtime::YIELD_BYTES;
 
 /// How soon a partition that is throttled or flushing is considered again.
@@ -50,6 +50,8 @@ pub(super) struct Slots {
     active: BTreeSet<Key>,
     swept_at: Monotonic,
     is_catch_up_paused: bool,
+    /// As of the last sweep and the partitions added since.
+    has_majority: bool,
     /// As of the last request.
     routes: Routes,
     route: Route,
@@ -100,6 +102,8 @@ pub(super) struct Prepared {
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     pub(super) has_appended: bool,
+    /// Some of those records count for a commit before they are durable.
+    pub(super) has_written: bool,
     /// The leader must not continue after this response.
     pub(super) has_discarded: bool,
 }
@@ -137,6 +141,7 @@ impl Slots {
             active: BTreeSet::new(),
             swept_at: Monotonic::default(),
             is_catch_up_paused: false,
+            has_majority: false,
             routes: Routes::default(),
             route,
             awaited: RouteSet::default(),
@@ -153,6 +158,11 @@ impl Slots {
         self.slots.is_empty()
     }
 
+    /// Whether a partition's commits count what this follower has only written.
+    pub(super) fn has_majority(&self) -> bool {
+        self.has_majority
+    }
+
     /// The next request includes `partition`. Returns `false` if it replaces a slot, in which case the caller resets the session: the
     /// leader would not repeat what it has told the former slot.
     pub(super) fn add(&mut self, Assigned { partition, claim }: Assigned) -> bool {
@@ -161,6 +171,7 @@ impl Slots {
             return true;
         }
         let key = Key { topic: partition.topic_id, partition: partition.index };
+        self.has_majority |= partition.commits_by_majority();
         claim.set_on_end(None);
         let backoff = Backoff::default();
         let slot =
@@ -248,7 +259,7 @@ impl Slots {
             if was_active || slot.sent != sent || is_first || is_paused {
                 let limit = if allowance.is_some() { config.fetch_max_bytes } else { *unthrottled_max_bytes };
                 let max_bytes = if is_paused { 0 } else { limit };
-                session.update(request, key, sent.map(|position| slot.wanted(position, max_bytes)));
+                session.update(request, key, sent.map(|position| slot.wanted(position, max_bytes, is_ahead)));
             }
             if slot.sent != sent {
                 (slot.sent, slot.sent_in) = (sent, next.number);
@@ -265,6 +276,7 @@ impl Slots {
                 active.extend(Some(*key).filter(|_| stays_active == Some(true)));
                 stays_active.is_some()
             });
+            self.has_majority = slots.values().any(|slot| slot.partition.commits_by_majority());
         } else {
             active.retain(|key| {
                 let stays_active = slots.get_mut(key).and_then(|slot| update(*key, slot, true));
@@ -297,6 +309,7 @@ impl Slots {
                 self.active.insert(key);
                 if has_appended {
                     self.flushing.insert(key);
+                    applied.has_written |= slot.partition.commits_by_majority();
                 }
                 match result {
                     Ok(_) if data.error_code != 0 => {}
@@ -462,7 +475,9 @@ impl Slot {
         }
     }
 
-    fn wanted(&self, position: Position, max_bytes: i32) -> FetchPartition {
+    /// `is_ahead`: the log has records beyond `position` that are not durable yet.
+    fn wanted(&self, position: Position, max_bytes: i32, is_ahead: bool) -> FetchPartition {
+        let written = is_ahead.then(|| self.partition.written()).flatten();
         FetchPartition {
             partition: self.partition.index.get(),
             current_leader_epoch: position.leader_epoch.get(),
@@ -470,6 +485,7 @@ impl Slot {
             last_fetched_epoch: position.last_epoch.get(),
             log_start_offset: position.log_start.get(),
             partition_max_bytes: max_bytes,
+            replica_directory_id: written.map(written_field).unwrap_or_default(),
             ..FetchPartition::default()
         }
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use milena_config::topic_config::Durability;
 use milena_engine::metadata::{ConfigKind, Delta, Image, LogPosition, WantedState};
 use milena_engine::types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
 use tokio::task::JoinSet;
@@ -158,7 +157,7 @@ fn positions(replicas: &Replicas, leaderless: &Mutex<Leaderless>) -> Vec<LogPosi
         let partition = topic.partition(index)?;
         let (last_epoch, end_offset) = partition.log_position()?;
         let high_watermark = partition.high_watermark();
-        let is_durable = topic.config().durability == Durability::PowerSafe;
+        let is_durable = partition.is_durable();
         Some(LogPosition { topic_id, index, leader_epoch, last_epoch, end_offset, high_watermark, is_durable })
     };
     leaderless.into_iter().filter_map(position).collect()

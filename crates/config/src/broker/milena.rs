@@ -3,9 +3,10 @@
 use crate::option::options;
 
 options! { MILENA_ROWS:
-    /// What an acknowledgement with acks=all guarantees. `power-safe`: every in-sync replica has the batch on stable storage. `page-cache`,
-    /// as in Kafka: every in-sync replica has written it, and a power cut on all of them may lose it.
-    DURABILITY: string "durability" = "power-safe", OneOf(&["page-cache", "power-safe"]), High, ReadOnly, Works, own;
+    /// What an acknowledgement with acks=all guarantees. `power-safe`: every in-sync replica has the batch on stable storage. `majority`:
+    /// all have written it and all but one have it on stable storage, so one slow disk delays nobody. It applies to new topics only, and needs
+    /// `min.insync.replicas=2`. `page-cache`, as in Kafka: all have written it, and a power cut on all of them may lose it.
+    DURABILITY: string "durability" = "power-safe", OneOf(&["majority", "page-cache", "power-safe"]), High, ReadOnly, Works, own;
     /// Records logins, denials and administrative changes in the topic `__milena_audit`. A change that cannot be recorded is refused.
     /// Set it for the whole cluster: a node without it records nothing.
     AUDIT_ENABLE: boolean "milena.audit.enable" = "false", Any, Medium, ClusterWide, Works, own;

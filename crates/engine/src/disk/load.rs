@@ -49,6 +49,7 @@ pub struct Load {
 struct Peak {
     period: u64,
     longest: Duration,
+    shortest: Duration,
 }
 
 fn period_of(time: Monotonic) -> u64 {
@@ -67,7 +68,7 @@ impl Load {
     }
 
     /// The time from one request to the next on an idle disk.
-    pub(super) fn write_time(&self) -> Duration {
+    pub fn write_time(&self) -> Duration {
         self.shortest_write.unwrap_or_default().max(JITTER / 2)
     }
 
@@ -79,21 +80,30 @@ impl Load {
     /// The duration that a wait has reached in both of the last two whole periods of ten seconds, so one stall does not show.
     /// `None` if one of them had no wait.
     pub fn recurring_wait(&self, now: Monotonic) -> Option<Duration> {
-        let longest = |periods_ago: u64| {
-            let period = (now.0.as_secs() / PEAK_PERIOD.as_secs()).checked_sub(periods_ago)?;
-            self.peaks.iter().flatten().find(|peak| peak.period == period).map(|peak| peak.longest)
-        };
-        Some(longest(1)?.min(longest(2)?))
+        Some(self.peak(now, 1)?.longest.min(self.peak(now, 2)?.longest))
+    }
+
+    /// The shortest wait in the same two periods, which is the disk's latency unless it was saturated throughout.
+    pub fn shortest_wait(&self, now: Monotonic) -> Option<Duration> {
+        Some(self.peak(now, 1)?.shortest.min(self.peak(now, 2)?.shortest))
+    }
+
+    fn peak(&self, now: Monotonic, periods_ago: u64) -> Option<&Peak> {
+        let period = (now.0.as_secs() / PEAK_PERIOD.as_secs()).checked_sub(periods_ago)?;
+        self.peaks.iter().flatten().find(|peak| peak.period == period)
     }
 
     fn note_peak(&mut self, wait: Wait) {
         let period = wait.ended.0.as_secs() / PEAK_PERIOD.as_secs();
         let took = wait.ended - wait.began;
         match &mut self.peaks[0] {
-            Some(latest) if latest.period >= period => latest.longest = latest.longest.max(took),
+            Some(latest) if latest.period >= period => {
+                latest.longest = latest.longest.max(took);
+                latest.shortest = latest.shortest.min(took);
+            }
             Some(_) | None => {
                 self.peaks.rotate_right(1);
-                self.peaks[0] = Some(Peak { period, longest: took });
+                self.peaks[0] = Some(Peak { period, longest: took, shortest: took });
             }
         }
     }

@@ -12,6 +12,7 @@
 //!                                                damaged segments 4, each: base 8, flags 1 (short, needs replay)
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
 //! milena-copied-compaction (`own_file`):         per partition that has one, the end of the range that was copied compacted 8
+//! milena-page-cache-logs (`own_file`):           the partitions with `LogMarks::is_page_cache`, without further fields
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -29,6 +30,9 @@ pub const SYNCED_ENDS: &str = "milena-synced-ends";
 /// Holds [`LogMarks::copied_compacted_to`]. It is apart from [`LOG_MARKS`] so that earlier releases can still read those.
 pub const COPIED_COMPACTION: &str = "milena-copied-compaction";
 
+/// Holds [`LogMarks::is_page_cache`], apart from [`LOG_MARKS`] for the same reason.
+pub const PAGE_CACHE_LOGS: &str = "milena-page-cache-logs";
+const PAGE_CACHE_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-u", version: 1 };
 const COPIES_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-k", version: 1 };
 const FILE: own_file::Kind = own_file::Kind { magic: *b"milena-m", version: 1 };
 /// The size of one record of [`SYNCED_ENDS`].
@@ -68,6 +72,8 @@ pub struct LogMarks {
     pub is_tier_unchecked: bool,
     /// A leader had compacted its log up to this offset when this replica copied from it, so gaps below it are no damage.
     pub copied_compacted_to: Offset,
+    /// The log has acknowledged records without an fsync, whatever the topic's `durability` is at the next start.
+    pub is_page_cache: bool,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -149,6 +155,7 @@ impl LogMarks {
             tier_start,
             is_tier_unchecked: bits < 0,
             copied_compacted_to: Offset::ZERO,
+            is_page_cache: false,
         })
     }
 
@@ -184,6 +191,17 @@ pub fn parse_copied_compaction(bytes: &[u8]) -> Result<ByPartition<Offset>, OwnF
         let end = Offset(fields.i64());
         fields.check().ok().map(|()| end)
     })
+}
+
+/// The contents of [`PAGE_CACHE_LOGS`]. `None` if no partition needs the file.
+pub fn page_cache_logs(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
+    let logs: ByPartition<()> = marks.iter().filter(|(_, marks)| marks.is_page_cache).map(|(key, _)| (*key, ())).collect();
+    (!logs.is_empty()).then(|| PAGE_CACHE_FILE.to_bytes(&logs, |(), _| ()))
+}
+
+/// Parses [`PAGE_CACHE_LOGS`].
+pub fn parse_page_cache_logs(bytes: &[u8]) -> Result<ByPartition<()>, OwnFileError> {
+    PAGE_CACHE_FILE.parse(bytes, |fields| fields.check().ok())
 }
 
 /// One record of [`SYNCED_ENDS`].

@@ -149,6 +149,8 @@ pub enum AlterConfigsError {
     TooMany { count: usize },
     #[error("link `{link}` copies {name} from its source; change it there")]
     Linked { link: String, name: String },
+    #[error("durability=majority is fixed when a topic is created; to change to it or from it, copy the records to a new topic")]
+    FixedDurability,
     #[error(transparent)]
     Gate(#[from] super::GateError),
     #[error(transparent)]
@@ -229,6 +231,7 @@ impl Metadata {
         let mut records = Vec::new();
         if resource.kind == ConfigKind::Topic {
             super::tiering::check_change(&resource.name, old, &new)?;
+            self.keep_majority(&resource.name, old, &mut new, settings)?;
             records = self.open_topic_gates(&self.image, old, &new)?;
         }
         if resource.kind == ConfigKind::Group {

@@ -27,7 +27,9 @@ impl Metadata {
             assignments: Vec::new(),
             configs: vec![ConfigSetting { name: DEAD_LETTER_GROUP_ENABLE.row.name.to_owned(), value: Some("true".to_owned()) }],
         };
-        match self.create_topic(&self.image, &topic, &self.cluster_settings(), u64::from(ask.topic_id[0]), MAX_PARTITIONS) {
+        let settings = self.cluster_settings();
+        let topic = self.with_default_durability(&self.image, topic, &settings);
+        match self.create_topic(&self.image, &topic, &settings, u64::from(ask.topic_id[0]), MAX_PARTITIONS) {
             Ok((_, records)) => (records, Reply::CreateDeadLetterTopic(Ok(()))),
             Err(error) => (Vec::new(), Reply::CreateDeadLetterTopic(Err(error.to_string()))),
         }

@@ -27,6 +27,10 @@ pub(super) struct Fixture {
 impl Fixture {
     /// Brokers 1 to 4, unfenced.
     pub(super) fn new(replicas: &[i32], min_isr: usize) -> Self {
+        Self::with_topic(replicas, min_isr, vec![])
+    }
+
+    pub(super) fn with_topic(replicas: &[i32], min_isr: usize, configs: Vec<ConfigSetting>) -> Self {
         let mut image = Image::default();
         image.end_entry(Offset(0), LeaderEpoch(1));
         let mut fixture = Self {
@@ -40,16 +44,19 @@ impl Fixture {
         for id in 1..=4 {
             fixture.restart(id, None);
         }
-        fixture.create("t", TOPIC, 1, replicas);
+        fixture.create_with("t", TOPIC, 1, replicas, configs);
         fixture.set("min.insync.replicas", &min_isr.to_string());
         fixture
     }
 
     fn create(&mut self, name: &str, topic_id: TopicId, partitions: i32, replicas: &[i32]) {
+        self.create_with(name, topic_id, partitions, replicas, vec![]);
+    }
+
+    pub(super) fn create_with(&mut self, name: &str, topic_id: TopicId, partitions: i32, replicas: &[i32], configs: Vec<ConfigSetting>) {
         let assignments =
             (0..partitions).map(|index| ManualAssignment { index: PartitionIndex(index), brokers: brokers(replicas) }).collect();
-        let topic =
-            CreateTopic { name: name.to_owned(), topic_id, num_partitions: -1, replication_factor: -1, assignments, configs: vec![] };
+        let topic = CreateTopic { name: name.to_owned(), topic_id, num_partitions: -1, replication_factor: -1, assignments, configs };
         self.ask(Request::CreateTopics(CreateTopics { topics: vec![topic], validate_only: false, placement_start: 0 }));
     }
 
@@ -100,7 +107,7 @@ impl Fixture {
     }
 
     /// Advances the clock while `alive` send heartbeats.
-    fn pass_with(&mut self, time: Duration, alive: &[i32]) {
+    pub(super) fn pass_with(&mut self, time: Duration, alive: &[i32]) {
         for _ in 0..time.as_secs() {
             self.pass(Duration::from_secs(1));
             alive.iter().for_each(|id| drop(self.heartbeat(*id, WantedState::Serving)));
@@ -127,7 +134,7 @@ impl Fixture {
         result
     }
 
-    fn restart(&mut self, id: i32, clean_stop_of: Option<i64>) {
+    pub(super) fn restart(&mut self, id: i32, clean_stop_of: Option<i64>) {
         let ask = self.process(id, clean_stop_of);
         self.register(ask).expect("registers");
         self.heartbeat(id, WantedState::Serving).expect("registered");
@@ -168,7 +175,7 @@ impl Fixture {
         self.ask(Request::ConnectionLost { broker: BrokerId(id), broker_epoch: self.epoch(id), loss });
     }
 
-    fn kill(&mut self, id: i32) {
+    pub(super) fn kill(&mut self, id: i32) {
         self.lose(id, ConnectionLoss::Refused);
     }
 
@@ -212,14 +219,14 @@ impl Fixture {
     }
 
     /// Leader, ISR, ELR and last known ELR.
-    fn state(&self) -> String {
+    pub(super) fn state(&self) -> String {
         let partition = self.partition();
         let leader = partition.leader.map_or(-1, BrokerId::get);
         format!("{leader} {:?} {:?} {:?}", ids(&partition.isr), ids(&partition.elr), ids(&partition.last_known_elr))
     }
 
     /// Every broker dies with the controller. `returning` start again, and register once the new controller lets them.
-    fn power_failure(&mut self, returning: Vec<RegisterBroker>) {
+    pub(super) fn power_failure(&mut self, returning: Vec<RegisterBroker>) {
         self.fail_over();
         for ask in &returning {
             assert_eq!(self.register(ask.clone()), Err(RegisterBrokerError::NotYet { id: ask.id }));

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use milena_config::acl::{SUBNET_FEATURE, is_subnet};
 use milena_config::group_config::is_work_queue;
-use milena_config::topic_config::Overrides;
+use milena_config::topic_config::{self, Overrides, is_majority};
 use milena_config::{group, tiering, topic};
 
 use crate::metadata::features::{SUPPORTED, range_without};
@@ -43,6 +43,8 @@ const PROTECTION: Gate = Gate { feature: "milena.protection.version", level: 1, 
 pub(super) const UNDELETE: Gate = Gate { feature: "milena.undelete.version", level: 1, title: "undelete", since: "0.4.0" };
 pub(super) const AUDIT: Gate = Gate { feature: "milena.audit.version", level: 1, title: "the audit log", since: "0.4.0" };
 pub(super) const WORK_QUEUES: Gate = Gate { feature: "milena.queue.version", level: 1, title: "work queues", since: "0.10.0" };
+/// An earlier release would run such a topic as `page-cache`.
+pub(super) const MAJORITY: Gate = Gate { feature: "milena.majority.version", level: 1, title: "durability=majority", since: "0.11.0" };
 /// An earlier release stores a subnet and ignores it, even in a Deny.
 pub(super) const SUBNETS: Gate = Gate { feature: SUBNET_FEATURE, level: 1, title: "subnets in ACLs", since: "0.10.0" };
 /// Release 0.3.0 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
@@ -51,7 +53,7 @@ const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, 
 
 /// Every gated feature. `tests/system/cluster/scenarios/releases.py` starts the earlier releases against each row.
 pub const GATES: &[Gate] =
-    &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS];
+    &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS, MAJORITY];
 
 /// The features of the voters, as the active controller has just read them. `None` for a voter that did not respond.
 pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
@@ -138,7 +140,12 @@ fn validates(options: &Overrides) -> bool {
 
 /// The gates that a topic with these options needs.
 fn gates_of(options: &Overrides) -> impl Iterator<Item = Gate> + use<> {
-    let needs = [(TIERING, tiering::is_enabled(options)), (VALIDATION, validates(options)), (PROTECTION, protection::is_enabled(options))];
+    let needs = [
+        (TIERING, tiering::is_enabled(options)),
+        (VALIDATION, validates(options)),
+        (PROTECTION, protection::is_enabled(options)),
+        (MAJORITY, is_majority(options)),
+    ];
     needs.into_iter().filter_map(|(gate, is_needed)| is_needed.then_some(gate))
 }
 
@@ -148,7 +155,7 @@ impl Image {
         GATES.iter().copied().filter(|gate| self.uses(*gate))
     }
 
-    fn uses(&self, gate: Gate) -> bool {
+    pub(super) fn uses(&self, gate: Gate) -> bool {
         if gate == VALIDATION {
             self.all_configs().any(|(resource, options)| resource.kind == ConfigKind::Topic && validates(options))
         } else {
@@ -159,7 +166,8 @@ impl Image {
     /// Whether `request` may be the first use of a gated feature. If so, call [`Metadata::report_voters`] before deciding it.
     pub fn may_open_gate(&self, request: &Request) -> bool {
         let opens = |name: &str| {
-            let options = Overrides::from([(name.to_owned(), "true".to_owned())]);
+            let enabling = if name == topic::DURABILITY.row.name { topic_config::MAJORITY } else { "true" };
+            let options = Overrides::from([(name.to_owned(), enabling.to_owned())]);
             let is_of_work_queue = name == group::SHARE_WORK_QUEUE_ENABLE.row.name;
             gates_of(&options).chain(is_of_work_queue.then_some(WORK_QUEUES)).any(|gate| !self.uses(gate))
         };

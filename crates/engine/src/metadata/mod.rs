@@ -41,6 +41,9 @@ mod impairments;
 mod isr;
 mod labels;
 pub mod links;
+mod majority;
+#[cfg(test)]
+mod majority_tests;
 mod more_partitions;
 mod partitions;
 mod placement;

@@ -7,6 +7,8 @@
 //!   minimum, so replicas that leave then stay eligible until the ISR reaches the minimum again (KIP-966).
 //! - A member that restarts uncleanly moves to the last known ELR. Only `recovery` or an unclean election makes it leader.
 //!   After a recovery, the other members stay in that list until the ISR reaches the minimum: the new leader may yet lose its log.
+//! - With `durability=majority`, a member that the controller removes stays in those lists until the leader sends an ISR, and the leader
+//!   commits nothing meanwhile. After a power failure of all nodes, every member therefore still counts, in whichever order they return.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +66,12 @@ impl Partition {
 
     /// Whether `replica` counts among the [established replicas](Self::established_replicas).
     pub fn is_established(&self, replica: BrokerId) -> bool {
-        !self.adding.contains(&replica) || [&self.isr, &self.elr, &self.last_known_elr].iter().any(|holders| holders.contains(&replica))
+        !self.adding.contains(&replica) || self.is_holder(replica)
+    }
+
+    /// Whether `replica` has had all committed records, which it may have lost in a restart.
+    pub fn is_holder(&self, replica: BrokerId) -> bool {
+        [&self.isr, &self.elr, &self.last_known_elr].iter().any(|holders| holders.contains(&replica))
     }
 }
 
@@ -102,6 +109,7 @@ pub(super) struct TopicRules<'a> {
     min_isr: usize,
     tracks_elr: bool,
     allows_unclean: bool,
+    commits_by_majority: bool,
     reports: Reports<'a>,
 }
 
@@ -115,13 +123,23 @@ impl<'a> TopicRules<'a> {
             min_isr: image.configured_min_isr(&topic.name, settings),
             tracks_elr: image.feature_level(ELR) > 0,
             allows_unclean: image.topic_setting(&topic.name, of_topic, of_broker, settings),
+            commits_by_majority: image.commits_by_majority(&topic.name, settings),
             reports,
         }
     }
 
     pub(super) fn change(self, index: PartitionIndex, partition: &'a Partition) -> ChangeBuilder<'a> {
         let (before, next) = (partition, partition.clone());
-        ChangeBuilder { rules: self, index, before, next, election: Election::IfNeeded, restarted: None, incomplete: vec![] }
+        ChangeBuilder {
+            rules: self,
+            index,
+            before,
+            next,
+            election: Election::IfNeeded,
+            restarted: None,
+            incomplete: vec![],
+            is_from_leader: false,
+        }
     }
 }
 
@@ -135,12 +153,14 @@ pub(super) struct ChangeBuilder<'a> {
     election: Election,
     restarted: Option<(BrokerId, Restart)>,
     incomplete: Vec<BrokerId>,
+    is_from_leader: bool,
 }
 
 impl ChangeBuilder<'_> {
     /// Sets the ISR and recovery state that the leader asks for.
     pub(super) fn isr(mut self, isr: Vec<BrokerId>, recovery: RecoveryState) -> Self {
         (self.next.isr, self.next.recovery) = (isr, recovery);
+        self.is_from_leader = true;
         self
     }
 
@@ -295,7 +315,8 @@ impl ChangeBuilder<'_> {
     fn trim_eligible(&mut self) {
         let next = &mut self.next;
         let min_isr = if self.rules.tracks_elr { self.rules.min_isr.min(next.replicas.len()) } else { 1 };
-        if next.isr.len() >= min_isr {
+        let awaits_leader = self.rules.commits_by_majority && !self.is_from_leader;
+        if next.isr.len() >= min_isr && !awaits_leader {
             (next.elr, next.last_known_elr) = (vec![], vec![]);
         } else if let Some(leader) = next.leader {
             next.last_known_elr.retain(|id| *id != leader && !next.elr.contains(id));

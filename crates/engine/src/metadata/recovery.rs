@@ -14,6 +14,8 @@
 //!
 //! One durable holder would do if disks never went back in time. The wait and the majority let a replica that has the data outvote a
 //! directory restored from a backup, which nothing else can detect.
+//!
+//! With `durability=majority`, one holder may have lost the end of its log in a power failure, so [`has_complete_log`] replaces 2 and 3.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +24,8 @@ use crate::metadata::cuts::Cuts;
 use crate::metadata::impairments::{Impairment, Impairments};
 use crate::metadata::partitions::{Draft, Election};
 use crate::metadata::suspicions::Suspicions;
-use crate::metadata::{Broker, Image, Metadata, Partition};
+use crate::metadata::{Broker, Image, Metadata, Partition, Topic};
+use crate::planted::Planted;
 use crate::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 
 /// Where a replica's log ends while its partition has no leader.
@@ -135,10 +138,10 @@ impl Metadata {
     /// Elects a leader wherever the positions that `broker` reported allow it.
     pub(super) fn recover_partitions(&self, broker: BrokerId, draft: &mut Draft<'_>) {
         for &(topic_id, index) in self.positions.by_broker.get(&broker).into_iter().flat_map(BTreeMap::keys) {
-            let partition = draft.image.topic_or_held(topic_id).and_then(|topic| topic.partitions.get(&index));
-            let Some(partition) = partition.filter(|partition| partition.leader.is_none()) else { continue };
+            let Some(topic) = draft.image.topic_or_held(topic_id) else { continue };
+            let Some(partition) = topic.partitions.get(&index).filter(|partition| partition.leader.is_none()) else { continue };
             let reports = self.positions.of(&draft.image, (topic_id, index), partition);
-            if let Some(election) = choose(self.reports(), &draft.image, partition, &reports) {
+            if let Some(election) = choose(self.reports(), &draft.image, (topic, partition), &reports) {
                 let incomplete = reports.iter().filter(|(_, it)| has_lost_records(&it.position, &reports)).map(|(id, _)| *id).collect();
                 draft.change(topic_id, index, |change| change.without_holders(incomplete).election(election));
             } else {
@@ -149,7 +152,7 @@ impl Metadata {
     }
 }
 
-fn choose(all: Reports<'_>, image: &Image, partition: &Partition, reports: &[(BrokerId, Report)]) -> Option<Election> {
+fn choose(all: Reports<'_>, image: &Image, (topic, partition): (&Topic, &Partition), reports: &[(BrokerId, Report)]) -> Option<Election> {
     let holders = || partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
     let has_reported = |id: &BrokerId| reports.iter().any(|(reporter, _)| reporter == id);
     let logs = || reports.iter().map(|(id, report)| (*id, report.position));
@@ -166,10 +169,41 @@ fn choose(all: Reports<'_>, image: &Image, partition: &Partition, reports: &[(Br
     if all_holders && partition.replicas.iter().all(|id| has_reported(id) || image.broker(*id).is_none()) {
         return Some(election);
     }
+    if image.is_majority(&topic.name) {
+        return (all.has_waited(reports) && has_complete_log(all, partition, best_holder?, reports)).then_some(election);
+    }
     let durable = || intact().filter(|(_, log)| log.is_durable);
     let is_certain = |(id, log): (BrokerId, LogPosition)| !all.impairments.has(id, (log.topic_id, log.index), Impairment::Doubtful);
     let is_durable_majority = 2 * reports.len() > partition.replicas.len() && (durable().any(is_certain) || durable().count() > 1);
     (all.has_waited(reports) && best_holder.is_some() && (all_holders || is_durable_majority)).then_some(election)
+}
+
+/// Whether one of `reports` has every record that was committed with `durability=majority`. `held` is the best intact holder's log.
+///
+/// At most one holder lacks such a record, so two holders suffice. A record that a holder lacks is durable on two other replicas, so all
+/// replicas but one suffice too, unless a log cannot be compared with the holder's, or may be a new one.
+fn has_complete_log(
+    all: Reports<'_>,
+    partition: &Partition,
+    (holder, held): (BrokerId, LogPosition),
+    reports: &[(BrokerId, Report)],
+) -> bool {
+    let reporters = || reports.iter().map(|(id, _)| *id);
+    let holders = partition.replicas.iter().filter(|id| partition.is_holder(**id)).count();
+    let reporting_holders = reporters().filter(|id| partition.is_holder(*id)).count();
+    let is_most = 2 * reporters().filter(|id| partition.is_established(*id)).count() > partition.established_replicas();
+    if Planted::OneHolderSuffices.is_on() {
+        return true;
+    }
+    if reporting_holders >= 2 {
+        return is_most || reporting_holders == holders;
+    }
+    let is_comparable = |(id, Report { position: log, .. }): &(BrokerId, Report)| {
+        let may_be_new = log.end_offset == Offset::ZERO && held.end_offset > Offset::ZERO;
+        log.last_epoch <= held.last_epoch && !may_be_new && !all.is_outdated(*id, log)
+    };
+    let is_certain = !all.impairments.has(holder, (held.topic_id, held.index), Impairment::Doubtful);
+    is_most && is_certain && reports.len() + 1 >= partition.replicas.len() && reports.iter().all(is_comparable)
 }
 
 /// A high watermark in an earlier epoch proves nothing: it may belong to records that an unclean election has discarded.

@@ -222,17 +222,17 @@ impl Metadata {
             // Each topic continues the round where the last one ended, so many small topics spread like one large one.
             let start = ask.placement_start.wrapping_add((MAX_PARTITIONS - left).unsigned_abs());
             let tiered = super::tiering::tiered_by_default(topic, &settings);
-            let result =
-                self.create_topic(&ahead, tiered.as_ref().unwrap_or(topic), &settings, start, left).map(|(mut created, records)| {
-                    left -= i64::from(created.num_partitions);
-                    records.iter().for_each(|record| ahead.apply(record));
-                    if ask.validate_only {
-                        created.topic_id = TopicId::NONE;
-                    } else {
-                        made.extend(records);
-                    }
-                    created
-                });
+            let completed = self.with_default_durability(&ahead, tiered.unwrap_or_else(|| topic.clone()), &settings);
+            let result = self.create_topic(&ahead, &completed, &settings, start, left).map(|(mut created, records)| {
+                left -= i64::from(created.num_partitions);
+                records.iter().for_each(|record| ahead.apply(record));
+                if ask.validate_only {
+                    created.topic_id = TopicId::NONE;
+                } else {
+                    made.extend(records);
+                }
+                created
+            });
             results.push(CreateTopicsResult { name: topic.name.clone(), result });
         }
         (made, Reply::CreateTopics(results))

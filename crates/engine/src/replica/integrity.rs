@@ -22,10 +22,10 @@ use std::ops::Range;
 
 use super::follower::{self, Truncation};
 use super::view::Isolation;
-use crate::log::Log;
 use crate::log::hole::Hole;
 use crate::log::marks::LogMarks;
 use crate::log::recover::Findings;
+use crate::log::{Durability, Log};
 use crate::metadata::Impairment;
 use crate::planted::Planted;
 use crate::tier::TierStart;
@@ -57,6 +57,8 @@ pub struct Integrity {
     suspected: BTreeSet<Offset>,
     short_of: Option<Offset>,
     is_doubtful: bool,
+    /// An earlier process acknowledged records without an fsync, and the replica has not been in sync since.
+    was_page_cache: bool,
     outdated: Option<Outdated>,
     /// The committed offsets that the leader lacks.
     refused: Option<Range<Offset>>,
@@ -110,6 +112,7 @@ impl Integrity {
             short_of: (log.end() < promised && !Planted::ForgetShortLog.is_on()).then_some(promised),
             is_doubtful: marks.is_doubtful || log.end() < findings.doubtful_to,
             outdated: findings.is_outdated.then_some(Outdated::OlderFiles).or(marks.is_outdated.then_some(Outdated::Stored)),
+            was_page_cache: marks.is_page_cache,
             holes: findings.holes,
             synced_before: marks.synced.min(log.end()),
             scrubbed_at: marks.scrubbed_at,
@@ -161,7 +164,13 @@ impl Integrity {
             tier_start: self.tier.noted().filter(|first| *first < start && !Planted::ForgetTierStart.is_on()),
             is_tier_unchecked: self.tier.is_unchecked,
             copied_compacted_to: self.copied_compacted_to,
+            is_page_cache: !self.is_durable(log),
         }
+    }
+
+    /// Whether every record that this replica has acknowledged was on stable storage by then.
+    pub fn is_durable(&self, log: &Log) -> bool {
+        log.options().durability == Durability::PowerSafe && !self.was_page_cache
     }
 
     pub fn holes(&self) -> &[Hole] {
@@ -344,6 +353,7 @@ impl Integrity {
     /// The replica leads, or is in the ISR of a leader. Returns the offset that it had reached, if it was short.
     pub fn on_in_sync(&mut self) -> Option<Offset> {
         (self.is_doubtful, self.outdated, self.refused) = (false, None, None);
+        self.was_page_cache = false;
         self.short_of.take()
     }
 

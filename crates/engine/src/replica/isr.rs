@@ -6,11 +6,13 @@
 //! Source: KIP-497, KIP-841, KIP-903, KIP-966; semantics rules 36, 37, 93. Invariant: R5.
 
 mod leaving;
+mod majority;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use self::leaving::Leaving;
+use self::majority::Commit;
 use super::delay::{Probe, Wait};
 use super::slowness::Slowness;
 use crate::metadata::{Partition, RecoveryState};
@@ -67,6 +69,8 @@ pub struct Progress {
 #[derive(Debug)]
 struct Follower {
     progress: Progress,
+    /// What it has written, if it has reported more than is durable. Only `durability=majority` has such reports.
+    written: Offset,
     broker_epoch: i64,
     /// The latest time at which the leader's log ended at or below this follower's current end.
     caught_up_at: Monotonic,
@@ -115,6 +119,7 @@ pub(super) struct Isr {
     probe: Probe,
     /// `None` unless an operator wants one of the replicas out of the ISR.
     leaving: Option<Box<Leaving>>,
+    commit: Commit,
 }
 
 impl Isr {
@@ -132,6 +137,7 @@ impl Isr {
             slowness: Slowness::default(),
             probe: Probe::default(),
             leaving: None,
+            commit: Commit::All,
         }
     }
 
@@ -176,8 +182,13 @@ impl Isr {
         self.followers.iter().map(|follower| follower.progress)
     }
 
-    /// The end of what the leader, with `stored` as its own end, and the maximal ISR have in common (R5).
-    pub(super) fn replicated(&self, stored: Offset) -> Offset {
+    /// The end of what the leader, with `stored` and `written` as its own ends, and the maximal ISR have in common (R5).
+    pub(super) fn replicated(&self, stored: Offset, written: Offset) -> Offset {
+        match self.commit {
+            Commit::All => {}
+            Commit::AllButOne => return self.replicated_but_one(stored, written),
+            Commit::Suspended => return Offset::NONE,
+        }
         let followers = awaited(&self.followers, self.pending.as_ref()).filter(|_| !Planted::CommitIgnoresFollowers.is_on());
         let followers = followers.filter(|follower| !(Planted::CommitBeforeRemoval.is_on() && follower.spare_since.is_some()));
         followers.map(|follower| follower.progress.end).fold(stored, Offset::min)
@@ -203,7 +214,13 @@ impl Isr {
         if fetch.broker_epoch < follower.broker_epoch {
             return false;
         }
+        // A restart or a truncation may have removed what it had written.
+        if fetch.broker_epoch != follower.broker_epoch || (fetch.offset < follower.progress.end && !Planted::JoinBeforeDurable.is_on()) {
+            follower.written = Offset::NONE;
+        }
         follower.broker_epoch = fetch.broker_epoch;
+        let counts_written = Planted::JoinBeforeDurable.is_on() && !follower.progress.in_sync;
+        let fetch = FollowerFetch { offset: if counts_written { fetch.offset.max(follower.written) } else { fetch.offset }, ..fetch };
         follower.progress.end = fetch.offset;
         let has_advanced = follower.note_fetch(now, log_end);
         let is_candidate = fetch.eligible && !follower.progress.in_sync && !is_on_probation && follower.spare_since.is_none();
@@ -350,6 +367,7 @@ impl Follower {
         let progress = Progress { replica, log_start: Offset::NONE, end: Offset::NONE, in_sync: false };
         Self {
             progress,
+            written: Offset::NONE,
             broker_epoch: ANY_BROKER_EPOCH,
             caught_up_at: now,
             fetched_at: None,

@@ -29,7 +29,25 @@ pub enum Cursor {
     SentFrom { leader_epoch: i32, start: Offset },
 }
 
+/// The end of what a follower has written, which it reports for a topic with `durability=majority` while that is not durable yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Written {
+    pub end: Offset,
+    /// The epoch of the last written record.
+    pub last_epoch: LeaderEpoch,
+}
+
 impl Cursor {
+    /// The cursor once the follower has reported `written`, which shows where the records end that it got last.
+    pub fn with(self, written: Written) -> Self {
+        match self {
+            Self::SentFrom { leader_epoch, start } if written.end > start => {
+                Self::SentTo { leader_epoch, end: written.end, last_epoch: written.last_epoch }
+            }
+            Self::AtFetchOffset | Self::SentTo { .. } | Self::SentFrom { .. } => self,
+        }
+    }
+
     /// What to read for a follower that has acknowledged `want`. A `max_bytes` of 0 means nothing, not even one batch.
     pub fn next(self, want: Want) -> Want {
         match self {

@@ -10,6 +10,7 @@ use super::delay::Wait;
 use super::isr::{FollowerFetch, Isr, Progress, Proposal, Verdict};
 use super::leader::{Effects, Ends, Leader};
 use super::link::LinkMode;
+use super::pipeline::Written;
 use super::slowness::Sample;
 use crate::log::{self, Log};
 use crate::metadata::Partition;
@@ -23,6 +24,8 @@ pub struct Assignment<'a> {
     pub published: &'a Partition,
     /// `min.insync.replicas`, capped by the number of established replicas.
     pub min_isr: usize,
+    /// See [`Image::commits_by_majority`](crate::metadata::Image::commits_by_majority).
+    pub by_majority: bool,
 }
 
 #[derive(Debug)]
@@ -105,7 +108,7 @@ impl Replica {
         log_effects: &mut log::Effects,
         effects: &mut Effects,
     ) {
-        let Assignment { me, published, min_isr } = assignment;
+        let Assignment { me, published, min_isr, by_majority } = assignment;
         if published.epoch < self.partition_epoch || published.leader_epoch < self.epoch() {
             return;
         }
@@ -134,6 +137,7 @@ impl Replica {
         let Role::Leader { isr, min_isr: known, .. } = &mut self.role else { unreachable!("it became the leader above") };
         *known = min_isr;
         isr.on_metadata(now, published);
+        isr.set_majority(by_majority, published, min_isr);
         self.commits.set_in_sync(published.established_replicas(), isr.in_sync());
         if self.is_under_min_isr() {
             self.commits.wake_acks(effects);
@@ -181,7 +185,7 @@ impl Replica {
         let stored = log.acknowledgeable();
         let committed = match &self.role {
             Role::Leader { .. } if self.is_under_min_isr() => Offset::NONE,
-            Role::Leader { isr, .. } => isr.replicated(stored),
+            Role::Leader { isr, .. } => isr.replicated(stored, log.end()),
             Role::Follower { committed, .. } => stored.min(*committed),
         };
         let ends = Ends { log_start: log.start(), acknowledgeable: committed.max(self.high_watermark()), log_end: log.end() };
@@ -197,11 +201,25 @@ impl Replica {
     /// `last_epoch` is the epoch of the follower's last record, or `NONE` if it has no record with one.
     pub fn on_follower_fetch(&mut self, now: Monotonic, log: &Log, fetch: FollowerFetch, last_epoch: LeaderEpoch) -> bool {
         let high_watermark = self.high_watermark();
-        let shares_history = last_epoch < LeaderEpoch(0)
-            || self.end_offset_for(log, last_epoch).is_some_and(|(epoch, end)| epoch == last_epoch && fetch.offset <= end);
+        let is_valid = self.is_in_history(log, fetch.offset, last_epoch);
         let Role::Leader { isr, .. } = &mut self.role else { return false };
-        let in_range = (log.start()..=log.end()).contains(&fetch.offset);
-        shares_history && in_range && isr.on_fetch(now, fetch, log.end(), high_watermark)
+        is_valid && isr.on_fetch(now, fetch, log.end(), high_watermark)
+    }
+
+    /// Records what a follower has written beyond its fetch offset, if that is part of this leader's history.
+    pub fn on_follower_written(&mut self, log: &Log, (replica, broker_epoch): (BrokerId, i64), written: Written) {
+        if self.is_in_history(log, written.end, written.last_epoch)
+            && let Role::Leader { isr, .. } = &mut self.role
+        {
+            isr.on_written(replica, broker_epoch, written.end);
+        }
+    }
+
+    /// Whether a log that ends at `offset` in `last_epoch` is a prefix of `log`.
+    fn is_in_history(&self, log: &Log, offset: Offset, last_epoch: LeaderEpoch) -> bool {
+        let shares_history = last_epoch < LeaderEpoch(0)
+            || self.end_offset_for(log, last_epoch).is_some_and(|(epoch, end)| epoch == last_epoch && offset <= end);
+        shares_history && (log.start()..=log.end()).contains(&offset)
     }
 
     /// Records a follower's log start offset, which DeleteRecords waits for.
@@ -314,6 +332,11 @@ impl Replica {
 
     pub fn high_watermark(&self) -> Offset {
         self.commits.high_watermark()
+    }
+
+    /// The part of the high watermark that a power failure cannot take from `log`. With `durability=majority`, a leader may have committed more.
+    pub fn stored_high_watermark(&self, log: &Log) -> Offset {
+        self.high_watermark().min(log.acknowledgeable().max(log.start()))
     }
 
     pub fn is_leader(&self) -> bool {

@@ -26,7 +26,7 @@ pub struct TierStart {
 impl TierStart {
     /// The state of a log that has just been opened.
     pub fn new(log: &Log, marks: &LogMarks) -> Self {
-        let is_unmarked = LogMarks { is_start_unconfirmed: false, ..marks.clone() } == LogMarks::default();
+        let is_unmarked = LogMarks { is_start_unconfirmed: false, is_page_cache: false, ..marks.clone() } == LogMarks::default();
         let is_unchecked = marks.is_tier_unchecked || (is_unmarked && log.end() == Offset::ZERO);
         Self {
             visible: marks.tier_start,

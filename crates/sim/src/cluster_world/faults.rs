@@ -319,11 +319,16 @@ impl<'a> Faults<'a> {
 
     /// All nodes lose power while all but `leader` have slow disks. The others come back first, with only what they had made durable.
     async fn lose_power_with_slow_followers(&mut self, leader: i32) {
-        if self.plan.mode != Mode::PowerSafe {
-            return;
-        }
         let nodes = self.cluster.ids();
-        nodes.iter().filter(|id| **id != leader).for_each(|id| self.slow_disk(*id));
+        let mut slow: Vec<i32> = nodes.iter().copied().filter(|id| *id != leader).collect();
+        let mode = self.plan.mode;
+        match mode {
+            Mode::PowerSafe => {}
+            // Commits go on beside one slow disk.
+            Mode::Majority if self.admit(&nodes, Crash::PowerLoss) => slow = vec![*pick(&mut self.random, &slow)],
+            Mode::Majority | Mode::PageCache | Mode::Lossy => return,
+        }
+        slow.into_iter().for_each(|id| self.slow_disk(id));
         self.wait(Duration::from_millis(400)).await;
         self.take_down(&nodes, Crash::PowerLoss).await;
         let now = self.shared.now();
@@ -357,11 +362,16 @@ impl<'a> Faults<'a> {
 
     /// Whether the crash stays within the promise of the durability mode.
     fn admit(&mut self, nodes: &[i32], crash: Crash) -> bool {
+        let is_intact = self.broken_disks.is_empty() && self.damaged.is_empty();
+        // A power failure and a lost disk each wait until the cluster has recovered from the other.
+        let may_overlap = crash == Crash::Wipe || (crash == Crash::PowerLoss && self.data_lost);
+        if self.plan.mode == Mode::Majority && may_overlap && !(is_intact && inspect::health(self.cluster).is_ok()) {
+            return false;
+        }
         let loses_data = crash == Crash::Wipe || (crash == Crash::PowerLoss && self.plan.mode == Mode::PageCache);
         if !loses_data || self.plan.mode == Mode::Lossy {
             return true;
         }
-        let is_intact = self.broken_disks.is_empty() && self.damaged.is_empty();
         let has_recovered = !self.data_lost || (is_intact && inspect::health(self.cluster).is_ok());
         let admitted = nodes.len() == 1 && has_recovered;
         self.data_lost |= admitted;

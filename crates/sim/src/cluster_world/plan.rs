@@ -61,6 +61,8 @@ pub(super) struct Plan {
 pub(super) enum Mode {
     /// Nothing acknowledged is lost, however many nodes crash or lose power.
     PowerSafe,
+    /// Nothing acknowledged is lost, however many nodes lose power, or if one disk is lost or damaged. The two do not overlap.
+    Majority,
     /// Nothing acknowledged is lost, however many processes crash. One node at a time may lose power.
     PageCache,
     /// `page-cache` with unrestricted power loss and unclean elections. Data may be lost, but the replicas must converge.
@@ -76,6 +78,7 @@ impl Plan {
             _ => (0, 3, 3),
         };
         let mode = match random.below(10) {
+            0..6 if seed % 11 >= 8 => Mode::Majority,
             0..6 => Mode::PowerSafe,
             6..9 => Mode::PageCache,
             _ => Mode::Lossy,
@@ -128,8 +131,13 @@ impl Plan {
     }
 
     fn cluster(&self) -> ClusterBuilder {
+        let durability = match self.mode {
+            Mode::PowerSafe => "power-safe",
+            Mode::Majority => "majority",
+            Mode::PageCache | Mode::Lossy => "page-cache",
+        };
         let options = [
-            ("durability", if self.mode == Mode::PowerSafe { "power-safe" } else { "page-cache" }),
+            ("durability", durability),
             ("milena.journal.bypass.bytes", &self.bypass_bytes.to_string()),
             ("log.dirs", &LOG_DIRS[..if self.has_two_directories { 2 } else { 1 }].join(",")),
             ("milena.scrub.interval.ms", &self.scrub_interval_ms.to_string()),

@@ -94,7 +94,7 @@ public final class Run implements TestExecutionListener {
     void row(TestIdentifier test, String status, String note) {
         String text = note.replaceAll("\\s+", " ");
         String row = String.join("\t", current, method(test.getSource()), test.getDisplayName().replaceAll("\\s+", " ").replaceAll(",? ?MetadataVersion=.*", ""), status,
-            String.format(Locale.ROOT, "%.1f", (System.nanoTime() - started) / 1e9), text.substring(0, Math.min(1500, text.length())));
+            String.format(Locale.ROOT, "%.1f", (System.nanoTime() - started) / 1e9), text.substring(0, Math.min(4000, text.length())));
         try {
             Files.writeString(out.resolve("results.tsv"), row + "\n", StandardOpenOption.CREATE, StandardOpenOption.APPEND);
         } catch (IOException e) {

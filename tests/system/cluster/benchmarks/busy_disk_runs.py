@@ -3,13 +3,14 @@ import argparse
 import contextlib
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from benchmarks import perf_tools
@@ -20,16 +21,17 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 from rig.cluster import launch
 from rig.cluster.network import Loopback
 from rig.cluster.nodes import Cluster, Milena, Program
+from rig.cluster.resources import take_sample
 from rig.cluster.support import check, wait_for
 from rig.cluster.volume import Model, Volume, device_counters
 from rig.cluster.workload import Clients, committed_offset
 
 HEADER = """\
-| Broker | Row | Median, ms | p99, ms | Longest, ms | Other work | Node 1 reads and writes, MB/s | ISR shrinks |
-| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |"""
+| Broker | Row | Median, ms | p99, ms | Longest, ms | Other work | Node 1 reads and writes, MB/s | ISR shrinks | The brokers' CPU time, s |
+| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |"""
 PARTITIONS = 12
 FLOODS = ("bulk", "small", "java")
-WORKS = ("quiet", "backlog", *FLOODS, "replica", "compaction", "retention", "full", "coordinator")
+WORKS = ("quiet", "backlog", *FLOODS, "replica", "compaction", "retention", "full", "coordinator", "pauses")
 # The client of each light producer.
 PRODUCERS = {"librdkafka": "librdkafka", "new": "librdkafka", "java": "java", "heartbeat": "librdkafka", "none": None}
 RECORDS_PER_MB = 100
@@ -43,6 +45,7 @@ OFFSETS = "__consumer_offsets"
 # They take about 90 MB, which fits one segment, so compaction does not shorten the coordinator's load.
 COMMITS = 1800
 UNLIMITED = 10**9
+PAUSE_SECONDS, PAUSE_PERIOD_SECONDS = 0.2, 3
 
 
 @dataclass(frozen=True)
@@ -69,11 +72,12 @@ class Result:
     other_work: str
     disk_megabytes: list[float]
     isr_shrinks: int
+    cpu_seconds: float
 
     def __str__(self) -> str:
-        waits = [f"{wait:.0f}" for wait in self.waits] or [""] * 3
+        waits = [f"{wait:.{int(wait < 10)}f}" for wait in self.waits] or [""] * 3
         disk = " + ".join(f"{rate:.0f}" for rate in self.disk_megabytes)
-        return " | ".join([*waits, self.other_work, disk, str(self.isr_shrinks)])
+        return " | ".join([*waits, self.other_work, disk, str(self.isr_shrinks), f"{self.cpu_seconds:.1f}"])
 
 
 class Client:
@@ -105,8 +109,11 @@ class Site:
         self.cluster = Cluster(program, directory, Loopback(), options)
         self.cluster.create_voters(arguments.nodes)
         model = Model(arguments.gib, mib_per_second=arguments.mib_per_second, file_system=arguments.disk, is_populated=True)
+        self.volumes: list[Volume] = []
         for node in self.cluster.nodes.values() if arguments.disk != "local" else []:
-            node.data = Volume(stack, directory / f"volume-{node.id}", model).path / "data"
+            latency_us = arguments.last_latency_us if node.id == arguments.nodes else model.latency_us
+            self.volumes.append(Volume(stack, directory / f"volume-{node.id}", replace(model, latency_us=latency_us)))
+            node.data = self.volumes[-1].path / "data"
             self.cluster.configure(node, voter=True)
         stack.enter_context(self.cluster).format_and_start()
         self.clients = stack.enter_context(Clients(self.cluster, {}))
@@ -173,6 +180,16 @@ class Site:
 
         return timed(lambda: self.reassign(OFFSETS, 1, others), is_loaded)
 
+    def pause_last_volume(self) -> str:
+        pauses = self.arguments.seconds // PAUSE_PERIOD_SECONDS
+        for _ in range(pauses):
+            time.sleep(PAUSE_PERIOD_SECONDS - 2 * PAUSE_SECONDS)
+            self.volumes[-1].server.send_signal(signal.SIGSTOP)
+            time.sleep(PAUSE_SECONDS)
+            self.volumes[-1].server.send_signal(signal.SIGCONT)
+            time.sleep(PAUSE_SECONDS)
+        return f"{pauses} pauses"
+
     def once_full(self, work: Callable[[], str]) -> str:
         wait_for("a full disk; lower --gib", lambda: "log_directory_full" in self.cluster.nodes[1].output(), self.arguments.seconds)
         return work()
@@ -195,6 +212,9 @@ class Site:
             return lambda: f"{client.run(*words)[0]:.0f} MB/s"
         if work == "replica":
             return lambda: timed(lambda: self.reassign("history", PARTITIONS, [1, 2, 3]), self.has_replicas)
+        if work == "pauses":
+            check(self.volumes, "only a simulated volume can pause")
+            return self.pause_last_volume
         if work == "coordinator":
             return self.move_coordinator
         if work == "full":
@@ -215,6 +235,9 @@ class Site:
     def isr_shrinks(self) -> int:
         return sum(node.output().count(text) for node in self.cluster.running() for text in ("isr_shrunk", "Shrinking ISR"))
 
+    def cpu_seconds(self) -> float:
+        return sum(take_sample(node.process.pid).cpu_seconds for node in self.cluster.running())
+
     def run(self, row: Row) -> Result:
         light = PRODUCERS[row.producer]
         producer = light and self.client(light, "new" if row.producer == "new" else "light")
@@ -222,6 +245,7 @@ class Site:
         self.rest()
         works = [self.prepare(work, number) for number, work in enumerate(row.works)]
         shrinks = self.isr_shrinks()
+        cpu_seconds = self.cpu_seconds()
         before = self.disk_megabytes()
         began = time.monotonic()
         with ThreadPoolExecutor() as pool:
@@ -230,7 +254,7 @@ class Site:
             time.sleep(max(0, began + self.arguments.seconds - time.monotonic()))
             disk = [(new - old) / (time.monotonic() - began) for new, old in zip(self.disk_megabytes(), before, strict=True)]
             other_work = ", ".join(result.result() for result in results)
-        return Result(waits, other_work, disk, self.isr_shrinks() - shrinks)
+        return Result(waits, other_work, disk, self.isr_shrinks() - shrinks, self.cpu_seconds() - cpu_seconds)
 
 
 def has_inode(file: Path, inode: int) -> bool:
@@ -257,7 +281,7 @@ def run_rows(name: str, program: Program, rows: list[Row], arguments: argparse.N
         site = Site(stack, program, arguments)
         site.clients.create_topic("live", PARTITIONS, arguments.nodes)
         works = {work for row in rows for work in row.works}
-        if works - {"quiet", "coordinator", *FLOODS}:
+        if works - {"quiet", "coordinator", "pauses", *FLOODS}:
             site.create_history()
         if "coordinator" in works:
             site.create_offsets()

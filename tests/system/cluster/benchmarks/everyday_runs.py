@@ -40,7 +40,7 @@ class Site:
             options |= {"log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0"}
         self.cluster = Cluster(program, directory, Loopback(), options | dict(option.split("=", 1) for option in arguments.set))
         self.cluster.create_voters(arguments.nodes)
-        model = Model(12 // arguments.nodes, arguments.latency_us, arguments.iops, arguments.mib_per_second, disk)
+        model = Model(12 // arguments.nodes, arguments.latency_us, arguments.iops, arguments.mib_per_second, disk, is_populated=True)
         for node in self.cluster.nodes.values() if disk in VOLUMES else []:
             node.data = Volume(stack, directory / f"volume-{node.id}", model).path / "data"
             self.cluster.configure(node, voter=True)

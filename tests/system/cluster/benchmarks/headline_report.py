@@ -1,6 +1,4 @@
 """The table and the chart of `headline`."""
-import os
-import statistics
 from dataclasses import dataclass
 from html import escape
 
@@ -10,9 +8,6 @@ from benchmarks.everyday_report import Row
 COLOURS = {"Milena": "#0b62a4", "Kafka": "#e69f00"}
 PANEL_WIDTH, PANEL_HEIGHT, BAR_WIDTH, BAR_HEIGHT = 480, 84, 300, 18
 COLUMNS = 2
-# Beyond this share of the machine's cores, a latency measures the wait for a core.
-MAX_MACHINE_USE = 0.75
-MIN_RATE_SHARE = 0.95
 NO_COMPARISON = "No valid comparison"
 
 
@@ -47,23 +42,14 @@ def figures(rows: list[Row], busy: dict[str, dict[str, Result]]) -> list[Figure]
     ]
 
 
-def share_of_cores(row: Row) -> float:
-    return row.median("rate") * (row.median("cpu_us") + row.median("client_cpu_us")) / 1e6 / len(os.sched_getaffinity(0))
+def replicated_figures(paused: dict[str, dict[str, Result]], majority: dict[str, Result]) -> list[Figure]:
+    def p99(row: str) -> dict[str, float]:
+        return {broker: results[row].waits[1] for broker, results in paused.items()}
 
-
-def machine_use(rows: list[Row]) -> str:
-    return "The nodes and clients use this share of the cores: " + ", ".join(f"{row.broker} {share_of_cores(row):.0%}" for row in rows)
-
-
-def replicated_figures(steady: list[Row], floods: list[Result]) -> list[Figure]:
-    """Three nodes share the machine with the clients. A flood runs until something is saturated, so Kafka is not measured beside one."""
-    offered = max(row.median("rate") for row in steady)
-    keeps_up = [row for row in steady if row.median("rate") >= MIN_RATE_SHARE * offered]
-    valid = [row for row in steady if row.broker == "Milena" or row in keeps_up and share_of_cores(row) <= MAX_MACHINE_USE]
-    beside_bulk = statistics.median(flood.waits[1] for flood in floods)
     return [
-        Figure("Three replicas, steady 20 MB/s: p99", "ms", True, {row.broker: row.median("p99_ms") for row in valid}),
-        Figure("Three replicas: p99 beside a bulk job", "ms", True, {"Milena": beside_bulk}),
+        Figure("Three replicas, steady 3 MB/s: p99", "ms", True, p99("quiet")),
+        Figure("The same while one disk pauses", "ms", True, p99("pauses")),
+        Figure("The same with durability=majority", "ms", True, p99("pauses") | {"Milena": majority["pauses"].waits[1]}),
     ]
 
 

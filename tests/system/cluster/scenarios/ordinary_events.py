@@ -80,13 +80,17 @@ class Readers:
         for client, program in programs.items():
             group = f"{client}.auto"
             site.clients.create_topic(group, PARTITIONS, site.size)
-            # With a first commit, the consumers need no auto.offset.reset.
-            start = ConsumerGroupTopicPartitions(group, [TopicPartition(group, index, 0) for index in range(PARTITIONS)])
-            site.clients.admin.alter_consumer_group_offsets([start])[group].result(TIMEOUT_SECONDS)
+            wait_for(f"the first commit of {group}", lambda group=group: self.commit_start(group))
             print(client, "auto", "member", file=program.stdin, flush=True)
         site.context.callback(self.is_over.set)
         threading.Thread(target=self.produce, daemon=True).start()
         self.expect("the start")
+
+    def commit_start(self, group: str) -> bool:
+        """With a first commit, the consumers need no auto.offset.reset. The coordinator may not know the topic yet."""
+        start = ConsumerGroupTopicPartitions(group, [TopicPartition(group, index, 0) for index in range(PARTITIONS)])
+        result = self.site.clients.admin.alter_consumer_group_offsets([start])[group].result(TIMEOUT_SECONDS)
+        return all(partition.error is None for partition in result.topic_partitions)
 
     def produce(self) -> None:
         while not self.is_over.wait(1):

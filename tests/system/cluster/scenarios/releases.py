@@ -250,6 +250,7 @@ FEATURES = [
     Feature("undelete", lambda _: {}, delete_with_hold, needs_every_voter=False),
     Feature("the audit log", lambda _: {}, set_default("milena.audit.enable=true")),
     Feature("work queues", lambda _: {}, enable_work_queue),
+    Feature("durability=majority", lambda _: {}, lambda site: site.tool("topics", "create", "fast", "--config", "durability=majority")),
     Feature("subnets in ACLs", with_authorizer, add_subnet, needs_every_voter=False, is_refused=False),
     Feature("link reports", lambda _: {}, fail_over, wait_for_level, ("linked",), needs_every_voter=False, is_refused=False),
 ]

@@ -1,6 +1,6 @@
 //! The rule for a broker that delays the commits of others. It is advice, so it is a warning.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::health::finding::Finding;
 use crate::health::report::NodeReport;
@@ -10,6 +10,9 @@ use crate::health::view::ClusterView;
 const SLOW_WRITE_MS: u64 = 50;
 /// Beside other slow disks, a disk must be this many times slower to be named.
 const SLOWER_FACTOR: u64 = 2;
+/// A disk whose fastest write takes this long is named without a leader's report, if it takes [`LATENCY_FACTOR`] times that of all others.
+const SLOW_LATENCY_MS: u64 = 10;
+const LATENCY_FACTOR: u64 = 5;
 
 /// The leaders that wait for one broker.
 #[derive(Default)]
@@ -29,7 +32,22 @@ pub(super) fn findings(view: &ClusterView) -> Vec<Finding> {
             waiting.longest_wait_ms = waiting.longest_wait_ms.max(delay.longest_wait_ms);
         }
     }
-    by_culprit.into_iter().map(|(id, waiting)| finding(view, id, &waiting)).collect()
+    let unnamed = slow_disk(view).filter(|finding| finding.node.is_some_and(|id| !by_culprit.contains_key(&id)));
+    by_culprit.into_iter().map(|(id, waiting)| finding(view, id, &waiting)).chain(unnamed).collect()
+}
+
+/// The one broker whose disk has a far higher latency than those of the brokers that it shares an ISR with.
+fn slow_disk(view: &ClusterView) -> Option<Finding> {
+    let latency = |id: i32| report(view, id)?.disks.iter().filter_map(|disk| Some((disk.shortest_write_ms?, &disk.path))).max();
+    let ((ms, path), id) = view.brokers().filter_map(|(node, _)| Some((latency(node.id)?, node.id))).max()?;
+    let shared = view.partitions().filter(|(_, partition)| partition.isr.contains(&id));
+    let peers: BTreeSet<i32> = shared.flat_map(|(_, partition)| &partition.isr).copied().filter(|peer| *peer != id).collect();
+    let (others_ms, _) = peers.into_iter().filter_map(latency).max()?;
+    let others_ms = others_ms.max(1);
+    let message = format!(
+        "broker {id} delays writes: its disk is slow: writes to {path} take at least {ms} ms, against {others_ms} ms on other brokers"
+    );
+    (ms >= SLOW_LATENCY_MS && ms >= LATENCY_FACTOR * others_ms).then(|| warning(view, id, message, "its disk"))
 }
 
 /// When all disks are at their limit, one replica can be the last for long without being at fault.
@@ -65,7 +83,11 @@ fn finding(view: &ClusterView, id: i32, Waiting { leaders, longest_wait_ms }: &W
     };
     let subject = format!("{} {}", if leaders.len() == 1 { "leader" } else { "leaders" }, leaders.join(", "));
     let message = format!("broker {id} delays writes: commits on {subject} wait up to {longest_wait_ms} ms for it alone, and {cause}");
-    let mut remedy = format!("Check {suspect}.");
+    warning(view, id, message, suspect)
+}
+
+fn warning(view: &ClusterView, id: i32, message: String, suspect: &str) -> Finding {
+    let mut remedy = format!("Check {suspect}. Topics with durability=majority do not wait for one slow disk.");
     if !view.leaving_isr().any(|leaving| leaving == id) {
         remedy += &format!(" To end the delay at the cost of one in-sync copy, run `milena cluster maintenance enable {id} --leave-isr`.");
     }

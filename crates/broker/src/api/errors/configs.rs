@@ -54,6 +54,7 @@ impl From<AlterConfigsError> for Refusal {
             | AlterConfigsError::MinInsyncReplicas { .. }
             | AlterConfigsError::NotAList(_)
             | AlterConfigsError::Gate(_)
+            | AlterConfigsError::FixedDurability
             | AlterConfigsError::TooLong { .. } => ErrorCode::InvalidConfig,
             AlterConfigsError::TooMany { .. } | AlterConfigsError::Linked { .. } => ErrorCode::PolicyViolation,
         };

@@ -1,11 +1,12 @@
 //! The parts of a fetch that concern other brokers: follower progress and leader hints.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use milena_engine::replica::fetch_session::{SessionEpoch, Want};
 use milena_engine::replica::isr::FollowerFetch;
-use milena_engine::replica::pipeline::Cursor;
-use milena_engine::types::{BrokerId, Monotonic, Offset, PartitionIndex, TopicId};
+use milena_engine::replica::pipeline::{Cursor, Written};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
 use milena_protocol::extensions;
 use milena_protocol::messages::fetch_request::FetchRequestView;
@@ -18,9 +19,11 @@ use crate::api::leader_hint::LeaderHint;
 use crate::cluster::NodeContext;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
+use crate::replica::pipeline::written_in;
 
 /// Records a follower's progress, and decides where each partition is read.
 pub(super) fn begin(replicas: &Replicas, now: Monotonic, replica: BrokerId, request: &FetchRequestView<'_>, pending: &mut PendingFetch) {
+    let written = note_partitions(replicas, replica, request);
     note_progress(replicas, now, replica, request, pending);
     let is_pipelined = pending.is_pipelined();
     let Some(session) = &mut pending.session else { return };
@@ -30,7 +33,12 @@ pub(super) fn begin(replicas: &Replicas, now: Monotonic, replica: BrokerId, requ
     }
     for (nth, item) in pending.items.iter_mut().enumerate() {
         match session.nth(nth) {
-            Some(partition) if is_pipelined => item.want = partition.cursor().next(item.want),
+            Some(partition) if is_pipelined => {
+                let reported = written.get(&(partition.topic.id, partition.index));
+                let cursor = reported.map_or(partition.cursor(), |written| partition.cursor().with(*written));
+                item.want = cursor.next(item.want);
+                session.set_cursor(nth, cursor);
+            }
             _ => session.set_cursor(nth, Cursor::default()),
         }
     }
@@ -66,15 +74,25 @@ fn note_progress(replicas: &Replicas, now: Monotonic, replica: BrokerId, request
         note(partition, item.want);
     }
     replicas.waiters.wake(&woken);
+}
+
+/// Records the log starts and the written ends of the partitions that the request names, and returns the latter.
+fn note_partitions(replicas: &Replicas, replica: BrokerId, request: &FetchRequestView<'_>) -> BTreeMap<(TopicId, PartitionIndex), Written> {
+    let mut ends = BTreeMap::new();
     let hosted = replicas.partitions.hosted();
     for topic in &request.topics {
         let Some(hosted) = hosted.by_id(TopicId(topic.topic_id.0)) else { continue };
         for asked in &topic.partitions {
-            if let Some(partition) = hosted.partition(PartitionIndex(asked.partition)) {
-                partition.on_follower_log_start(replica, Offset(asked.log_start_offset));
+            let Some(partition) = hosted.partition(PartitionIndex(asked.partition)) else { continue };
+            partition.on_follower_log_start(replica, Offset(asked.log_start_offset));
+            if let Some(written) = written_in(asked.replica_directory_id) {
+                let follower = (replica, request.replica_state.replica_epoch);
+                partition.on_follower_written(follower, LeaderEpoch(asked.current_leader_epoch), written);
+                ends.insert((partition.topic_id, partition.index), written);
             }
         }
     }
+    ends
 }
 
 /// Sets the log start in a follower's response. One that nothing vouches for goes only to a follower without records (R9).

@@ -369,7 +369,9 @@ fn look(maintenance: &Maintenance) -> Found {
         let (cleaned_to, copy_end) = (partition.cleaned_to(), partition.compactable_copy_end());
         ripens |= copy_end.is_some();
         let candidate = partition.look(|log, view| {
-            let candidate = log.compaction(now, view.high_watermark.min(copy_end.unwrap_or(view.high_watermark)), cleaned_to)?;
+            // A record may replace an earlier one only once it is on this disk.
+            let stored = view.high_watermark.min(log.acknowledgeable());
+            let candidate = log.compaction(now, stored.min(copy_end.unwrap_or(stored)), cleaned_to)?;
             Some((candidate, candidate.is_due(log.options())))
         });
         let Ok(Some((candidate, due))) = candidate else { continue };

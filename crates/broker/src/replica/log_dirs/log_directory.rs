@@ -13,6 +13,7 @@
 //! DIRECTORY/milena-journal-fences               journal entries that must not be replayed (engine/journal/fences)
 //! DIRECTORY/milena-log-marks, -synced-ends      what each log must contain (engine/log/marks)
 //! DIRECTORY/milena-copied-compaction            which logs were copied compacted (engine/log/marks)
+//! DIRECTORY/milena-page-cache-logs              which logs acknowledge without an fsync (engine/log/marks)
 //! DIRECTORY/milena-closed-logs                  what a clean stop knows of its partitions (engine/log/closed)
 //! ```
 //!

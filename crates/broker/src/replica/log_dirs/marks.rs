@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use milena_engine::log::marks::{self, COPIED_COMPACTION, LOG_MARKS, LogMarks, SYNCED_ENDS};
+use milena_engine::log::marks::{self, COPIED_COMPACTION, LOG_MARKS, LogMarks, PAGE_CACHE_LOGS, SYNCED_ENDS};
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
@@ -30,6 +30,8 @@ pub(super) struct MarkFiles {
     written: Mutex<Option<u32>>,
     /// The contents of [`COPIED_COMPACTION`]. `None` if there is no such file.
     copied_compaction: Mutex<Option<Vec<u8>>>,
+    /// Likewise for [`PAGE_CACHE_LOGS`].
+    page_cache_logs: Mutex<Option<Vec<u8>>>,
 }
 
 /// The open [`SYNCED_ENDS`] file.
@@ -55,23 +57,41 @@ impl MarkFiles {
         for (key, end) in read_own(disk, &copies, marks::parse_copied_compaction)? {
             found.entry(key).and_modify(|marks| marks.copied_compacted_to = end);
         }
-        // The first checkpoint replaces or removes the file.
+        let unsynced = directory.join(PAGE_CACHE_LOGS);
+        for key in read_own(disk, &unsynced, marks::parse_page_cache_logs)?.into_keys() {
+            found.entry(key).and_modify(|marks| marks.is_page_cache = true);
+        }
+        // The first checkpoint replaces or removes these files.
+        let page_cache_logs = Mutex::new(disk.exists(&unsynced)?.then(Vec::new));
         let copied_compaction = Mutex::new(disk.exists(&copies)?.then(Vec::new));
         let recent = Recent { length: ends.len().next_multiple_of(marks::SYNCED_END_BYTES) as u64, ..Recent::default() };
-        Ok(Self { unopened: Mutex::new(found), was_found, recent: Mutex::new(recent), copied_compaction, ..Self::default() })
+        Ok(Self {
+            unopened: Mutex::new(found),
+            was_found,
+            recent: Mutex::new(recent),
+            copied_compaction,
+            page_cache_logs,
+            ..Self::default()
+        })
     }
 
-    fn write_copied_compaction(&self, disk: &Disk, directory: &Path, all: &ByPartition<LogMarks>) -> io::Result<()> {
-        let contents = marks::copied_compaction(all);
-        if contents == *lock(&self.copied_compaction) {
-            return Ok(());
+    /// Writes the marks that have files of their own.
+    fn write_additions(&self, disk: &Disk, directory: &Path, all: &ByPartition<LogMarks>) -> io::Result<()> {
+        let additions = [
+            (COPIED_COMPACTION, &self.copied_compaction, marks::copied_compaction(all)),
+            (PAGE_CACHE_LOGS, &self.page_cache_logs, marks::page_cache_logs(all)),
+        ];
+        for (name, written, contents) in additions {
+            if contents == *lock(written) {
+                continue;
+            }
+            let path = directory.join(name);
+            match &contents {
+                Some(bytes) => disk.write_atomically(&path, bytes)?,
+                None => crate::log::PartitionFiles::remove(disk, &[path])?,
+            }
+            *lock(written) = contents;
         }
-        let path = directory.join(COPIED_COMPACTION);
-        match &contents {
-            Some(bytes) => disk.write_atomically(&path, bytes)?,
-            None => crate::log::PartitionFiles::remove(disk, &[path])?,
-        }
-        *lock(&self.copied_compaction) = contents;
         Ok(())
     }
 }
@@ -160,7 +180,7 @@ impl LogDirectories {
         if has_changed {
             self.disk.write_atomically(&path.join(LOG_MARKS), &bytes).map_err(|error| directory.failed(error))?;
         }
-        files.write_copied_compaction(&self.disk, path, all).map_err(|error| directory.failed(error))?;
+        files.write_additions(&self.disk, path, all).map_err(|error| directory.failed(error))?;
         let mut recent = lock(&files.recent);
         let Recent { length, during_checkpoint, .. } = std::mem::take(&mut *recent);
         if length > 0 {

@@ -31,7 +31,9 @@ impl Partition {
 
     /// The pause that its producer or fetcher must make before it appends again.
     pub(crate) fn pause(&self) -> Option<Pause> {
-        self.site().journal.as_ref().filter(|journal| journal.is_under_pressure())?.pause_for(self.writer())
+        let pause = self.site().journal.as_ref().filter(|journal| journal.is_under_pressure())?.pause_for(self.writer())?;
+        // A disk that stalls has a queue too, and the other replicas commit without it.
+        (pause.is_for_overload() || !self.commits_by_majority()).then_some(pause)
     }
 
     /// Submits written batches to the journal, or returns their size if they need an fsync instead. The caller holds the append turn.

@@ -6,6 +6,7 @@ use std::sync::{Arc, MutexGuard};
 use milena_engine::log::{self, Epochs, Log};
 use milena_engine::planted::Planted;
 use milena_engine::replica::follower::{self, Fetched, Truncation};
+use milena_engine::replica::pipeline::Written;
 use milena_engine::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 
 use super::turn::{Place, Taken, Turns};
@@ -92,6 +93,13 @@ impl Partition {
         // A throttle can start to apply to a replica outside the ISR without any change here.
         self.status.quiet.set(&state, matches!(readiness, Readiness::Ready(_)) && state.is_in_sync);
         readiness
+    }
+
+    /// What the leader may count of records that are not durable yet. `None` unless the topic commits by majority.
+    pub(crate) fn written(&self) -> Option<Written> {
+        let state = self.commits_by_majority().then(|| self.lock_to_read().ok()).flatten()?;
+        let end = state.log.end();
+        Some(Written { end, last_epoch: state.log.epochs().epoch_of(end.plus(-1))? })
     }
 
     /// Whether a response to `sent` would apply.

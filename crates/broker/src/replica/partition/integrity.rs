@@ -144,7 +144,7 @@ impl Partition {
             start = self.standings().first()?.log_start;
             state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         }
-        let mut marks = state.integrity.marks(&state.log, start, state.replica.high_watermark());
+        let mut marks = state.integrity.marks(&state.log, start, state.replica.stored_high_watermark(&state.log));
         marks.compacted_to = compacted_to;
         Some(if self.is_truncated() { state.rewritten_marks(marks) } else { marks })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_engine::replica::delay::Wait;
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::isr::{FollowerFetch, Progress, Proposal, Verdict};
+use milena_engine::replica::pipeline::Written;
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, Waiter};
 
 use super::{Partition, State};
@@ -24,6 +25,13 @@ impl Partition {
             want.current_leader_epoch == replica.epoch().get()
                 && replica.on_follower_fetch(now, log, fetch, LeaderEpoch(want.last_fetched_epoch))
         });
+    }
+
+    /// Records what a follower has written, unless it follows another leader epoch. [`Partition::on_follower_fetch`] must follow.
+    pub(crate) fn on_follower_written(&self, follower: (BrokerId, i64), leader_epoch: LeaderEpoch, written: Written) {
+        if let Some(State { replica, log, .. }) = self.lock().ok().as_deref_mut().filter(|state| state.replica.epoch() == leader_epoch) {
+            replica.on_follower_written(log, follower, written);
+        }
     }
 
     pub(crate) fn on_follower_log_start(&self, follower: BrokerId, log_start: Offset) {

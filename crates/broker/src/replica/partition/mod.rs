@@ -558,6 +558,11 @@ impl Partition {
         Offset(self.log_end.load(Ordering::Acquire))
     }
 
+    /// Exclusive; everything below is on stable storage.
+    pub fn durable_end(&self) -> Offset {
+        Offset(self.durable_end.load(Ordering::Acquire))
+    }
+
     /// Nothing below is given to readers any more.
     pub fn log_start(&self) -> Offset {
         // In this order, because an eviction sets the tier's start before it moves the local one.
@@ -705,7 +710,7 @@ impl Partition {
             topic: self.stored_name.to_string(),
             index: self.index,
             recovery_point: log.recovery_point(),
-            high_watermark: state.replica.high_watermark(),
+            high_watermark: state.replica.stored_high_watermark(log),
             log_start: state.checkpointed_start(),
             cleaned_to: self.cleaned_to(),
             resume: self.resume().as_ref().map(|point| (self.topic_id, Arc::clone(point))),

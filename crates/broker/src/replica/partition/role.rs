@@ -38,6 +38,7 @@ pub(super) struct Status {
     leader_throttled: AtomicBool,
     follower_throttled: AtomicBool,
     store_route: AtomicBool,
+    by_majority: AtomicBool,
     /// It follows a leader from outside the ISR.
     pub(super) catching_up: AtomicBool,
     pub(super) quiet: Quiet,
@@ -91,6 +92,7 @@ impl Partition {
         let was_leader = state.replica.is_leader();
         state.released.clear();
         state.replica.set_link(image.link_mode(self.topic_id));
+        self.status.by_majority.store(assignment.by_majority, Ordering::Relaxed);
         let now = replicas.node.monotonic();
         state.replica.on_assignment(now, assignment, &mut state.log, &mut effects, &mut state.released);
         state.replica.set_lag_allowance(now, if self.has_store_route() { LAG_ALLOWANCE } else { Duration::ZERO });
@@ -200,6 +202,16 @@ impl Partition {
     /// The epoch of the last record and the log end, by which the controller compares replicas. `None` if it is out of service.
     pub(crate) fn log_position(&self) -> Option<(LeaderEpoch, Offset)> {
         self.look(|log, _| (follower::last_epoch(log), log.end())).ok()
+    }
+
+    /// Whether the log was on stable storage whenever this replica acknowledged it. The topic's option may have changed since.
+    pub(crate) fn is_durable(&self) -> bool {
+        self.lock_to_read().is_ok_and(|state| state.integrity.is_durable(&state.log))
+    }
+
+    /// Whether commits may go without one replica's fsync.
+    pub(crate) fn commits_by_majority(&self) -> bool {
+        self.status.by_majority.load(Ordering::Relaxed)
     }
 
     /// Whether an append of `tenure` that ends at `end` is committed.

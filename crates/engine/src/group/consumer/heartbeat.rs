@@ -57,7 +57,7 @@ pub enum ConsumerHeartbeatError {
     UnreleasedInstance { member: MemberId, instance: InstanceId, owner: MemberId },
     #[error("member epoch {asked} is fenced (the current epoch is {current}); release all partitions and join again")]
     FencedEpoch { asked: i32, current: i32 },
-    #[error("ServerAssignor {asked} is not supported. Use one of {offered}.")]
+    #[error("ServerAssignor {asked} is not supported. Supported assignors: {offered}.")]
     UnsupportedAssignor { asked: String, offered: String },
     #[error("cannot compile the subscription pattern `{regex}`: {why}")]
     InvalidRegex { regex: String, why: String },

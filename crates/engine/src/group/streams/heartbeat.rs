@@ -96,7 +96,7 @@ pub enum HeartbeatError {
     OtherKind(GroupId),
     #[error("the group is full: group.streams.max.size is {max_size}")]
     Full { max_size: usize },
-    #[error("group {group} has no member {member}")]
+    #[error("Member {member} is not a member of group {group}.")]
     UnknownMember { member: MemberId, group: GroupId },
     #[error("member epoch {sent} is fenced (the current epoch is {current}); close all tasks and join again")]
     FencedEpoch { sent: i32, current: i32 },

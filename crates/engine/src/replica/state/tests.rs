@@ -46,6 +46,8 @@ struct Node {
     marked: Vec<i32>,
     /// The replicas that a reassignment is adding.
     adding: Vec<BrokerId>,
+    by_majority: bool,
+    elr: Vec<BrokerId>,
 }
 
 impl Node {
@@ -61,6 +63,8 @@ impl Node {
             partition_epoch: 0,
             marked: vec![],
             adding: vec![],
+            by_majority: false,
+            elr: vec![],
         };
         node.publish(1, 1, isr);
         node
@@ -78,11 +82,11 @@ impl Node {
             recovery: RecoveryState::Recovered,
             leader_epoch: LeaderEpoch(epoch),
             epoch: PartitionEpoch(self.partition_epoch),
-            elr: vec![],
+            elr: self.elr.clone(),
             last_known_elr: vec![],
             added_at: None,
         };
-        let assignment = Assignment { me: BrokerId(1), published: &published, min_isr: 2 };
+        let assignment = Assignment { me: BrokerId(1), published: &published, min_isr: 2, by_majority: self.by_majority };
         self.replica.on_assignment(self.now, assignment, &mut self.log, &mut log::Effects::default(), &mut self.effects);
         self.replica.set_leaving(self.now, &published, |replica| self.marked.contains(&replica.get()), Duration::from_secs(2));
         self.settle();
@@ -370,4 +374,77 @@ fn a_marked_follower_rejoins_once_it_is_needed_or_unmarked() {
         node.fetch(3, 10);
         assert_eq!(node.proposed().and_then(|isr| isr.last().copied()), Some((3, 7)), "{name}");
     }
+}
+
+impl Node {
+    /// A leader of a topic with `durability=majority`, which has written ten records and made `durable` of them durable.
+    fn by_majority(isr: &[i32], durable: i64) -> Self {
+        let mut log = Log::empty(LogOptions { durability: Durability::PowerSafe, ..LogOptions::DEFAULT }, Offset::ZERO, Now::default());
+        extend(&mut log, 0, 10);
+        log.on_durable(Offset(durable));
+        let mut node = Self { replica: Replica::new(&log, Offset::ZERO), log, by_majority: true, ..Self::leading(isr) };
+        node.publish(1, 1, isr);
+        node
+    }
+
+    fn report(&mut self, replica: i32, durable: i64, written: i64) -> i64 {
+        self.fetch(replica, durable);
+        let written = Written { end: Offset(written), last_epoch: LeaderEpoch(0) };
+        self.replica.on_follower_written(&self.log, (BrokerId(replica), 7), written);
+        self.fetch(replica, durable)
+    }
+}
+
+#[test]
+fn a_majority_commits_what_all_have_written_and_all_but_one_have_made_durable() {
+    let ends = [(2, 2), (2, 5), (2, 10), (4, 4), (4, 8), (7, 10), (10, 10)];
+    for own in [1, 4, 6, 10] {
+        for (second, third) in ends.into_iter().flat_map(|second| ends.map(|third| (second, third))) {
+            let mut node = Node::by_majority(&[1, 2, 3], own);
+            node.report(2, second.0, second.1);
+            let mut durable = [own, second.0, third.0];
+            durable.sort_unstable();
+            assert_eq!(node.report(3, third.0, third.1), durable[1].min(second.1).min(third.1), "{own} {second:?} {third:?}");
+            assert_eq!(node.replica.stored_high_watermark(&node.log), node.replica.high_watermark().min(Offset(own)));
+        }
+    }
+}
+
+#[test]
+fn nobody_is_exempt_without_a_lasting_spare_member() {
+    assert_eq!(Node::by_majority(&[1, 2], 10).report(2, 4, 10), 4);
+    let mut node = Node::by_majority(&[1, 2, 3], 10);
+    node.adding = vec![BrokerId(3)];
+    node.publish(1, 1, &[1, 2, 3]);
+    assert_eq!([node.report(3, 10, 10), node.report(2, 4, 10)], [0, 4]);
+}
+
+#[test]
+fn a_replica_joins_with_durable_records_only() {
+    let mut node = Node::by_majority(&[1, 2], 10);
+    node.report(2, 10, 10);
+    node.report(3, 6, 10);
+    assert_eq!(node.proposed(), None);
+    node.report(3, 10, 10);
+    assert_eq!(node.proposed(), Some(vec![(1, -1), (2, -1), (3, 7)]));
+}
+
+#[test]
+fn a_written_end_counts_only_in_the_leader_s_history_and_until_the_follower_restarts() {
+    let mut node = Node::by_majority(&[1, 2, 3], 10);
+    node.report(3, 2, 9);
+    node.replica.on_follower_written(&node.log, (BrokerId(3), 7), Written { end: Offset(10), last_epoch: LeaderEpoch(5) });
+    node.fetch_with(FollowerFetch { replica: BrokerId(3), broker_epoch: 8, offset: Offset(2), eligible: false }, LeaderEpoch(0));
+    assert_eq!(node.report(2, 10, 10), 2);
+}
+
+#[test]
+fn a_leader_commits_nothing_until_the_controller_has_dropped_a_removed_holder() {
+    let mut node = Node::by_majority(&[1, 2, 3], 10);
+    node.elr = vec![BrokerId(3)];
+    node.publish(1, 1, &[1, 2]);
+    assert_eq!((node.report(2, 10, 10), node.proposed()), (0, Some(vec![(1, -1), (2, -1)])));
+    node.elr.clear();
+    node.publish(1, 1, &[1, 2]);
+    assert_eq!((node.settle(), node.proposed()), (10, None));
 }

@@ -37,7 +37,8 @@ impl Faults<'_> {
 
     /// Whether no earlier loss of data remains.
     async fn has_recovered(&mut self) -> bool {
-        self.broken_disks.is_empty() && (!self.data_lost || (inspect::health(self.cluster).is_ok() && self.verify().await.is_ok()))
+        let may_lack_data = self.data_lost || self.plan.mode == Mode::Majority;
+        self.broken_disks.is_empty() && (!may_lack_data || (inspect::health(self.cluster).is_ok() && self.verify().await.is_ok()))
     }
 
     async fn damage_stopped(&mut self, node: i32) {

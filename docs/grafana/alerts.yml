@@ -144,7 +144,7 @@ groups:
         for: 30s
         annotations: {summary: "{{ $labels.job }}: link {{ $labels.link }} is over a minute behind, cannot tell, or has had findings for ten minutes"}
       - alert: MilenaTierFailing
-        expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900
+        expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900 or milena_tier_eviction_delay_seconds > 900
         for: 10m
         annotations: {summary: "{{ $labels.instance }}: the object store fails, or uploads are behind"}
       - alert: MilenaRecoveryPointOld

@@ -2,14 +2,19 @@
 //!
 //! Names are relative to the configured prefix. A *directory* is the part of names up to a slash. A request that fails may still take
 //! effect, even later.
+//!
+//! A failed request is repeated a few times, and more often while other requests succeed: such a store is throttling, not down.
 
+#[cfg(feature = "object-store")]
+mod key_file;
 #[cfg(feature = "object-store")]
 mod real;
 mod sim;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use milena_config::tiering::StoreConfig;
@@ -22,19 +27,33 @@ use crate::net::Net;
 /// The names that S3 returns for one request.
 pub const PAGE_NAMES: usize = 1000;
 
+const ATTEMPTS: u32 = 3;
+/// With 30 % of the requests refused, one in a million then fails.
+const ATTEMPTS_WHILE_THROTTLED: u32 = 12;
+/// The pause before the first repetition, which doubles up to [`BACKOFF_MAX`].
+const BACKOFF: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// No attempt begins later than this after the first.
+const ATTEMPTS_TIME: Duration = Duration::from_secs(10);
+/// A store counts as throttling for this long after a response.
+const RESPONSE_COUNTS_FOR: Duration = Duration::from_secs(2);
+
 /// A handle to the store.
 #[derive(Debug)]
 pub struct Store {
     prefix: String,
     backend: Backend,
     is_read_only: AtomicBool,
+    clock: Clock,
+    /// In monotonic milliseconds.
+    responsive_until: AtomicU64,
 }
 
 #[derive(Debug)]
 enum Backend {
     #[cfg(feature = "object-store")]
     Real(real::RealStore),
-    Sim(Arc<SimStore>, Clock),
+    Sim(Arc<SimStore>),
 }
 
 /// Why a request failed.
@@ -78,13 +97,19 @@ impl Store {
     /// Sends no request. A host on a memory network gets that network's store.
     pub fn open(os: &Os, config: &StoreConfig) -> Result<Self, StoreError> {
         let backend = match &os.net {
-            Net::Memory(net) => Backend::Sim(Arc::clone(net.store()), os.clock.clone()),
+            Net::Memory(net) => Backend::Sim(Arc::clone(net.store())),
             #[cfg(feature = "object-store")]
             Net::Tcp => Backend::Real(real::RealStore::open(config)?),
             #[cfg(not(feature = "object-store"))]
             Net::Tcp => return Err(StoreError::Failed("this build lacks the Cargo feature `tiering`".to_owned())),
         };
-        Ok(Self { prefix: config.prefix.clone(), backend, is_read_only: AtomicBool::new(false) })
+        Ok(Self {
+            prefix: config.prefix.clone(),
+            backend,
+            is_read_only: AtomicBool::new(false),
+            clock: os.clock.clone(),
+            responsive_until: AtomicU64::new(0),
+        })
     }
 
     /// Makes every later write and deletion fail. It cannot be undone.
@@ -151,7 +176,7 @@ impl Store {
 
     /// Whether a request costs money. Only a simulated store can be free.
     pub fn bills_requests(&self) -> bool {
-        !matches!(&self.backend, Backend::Sim(store, _) if store.is_free())
+        !matches!(&self.backend, Backend::Sim(store) if store.is_free())
     }
 
     /// The name that the store's own tools show.
@@ -164,10 +189,30 @@ impl Store {
         if !is_read && self.is_read_only.load(Ordering::Acquire) {
             return Err(StoreError::Failed(format!("{}: this cluster may only read the store", self.full_name(name))));
         }
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let began = self.clock.monotonic();
+        let mut attempts = 0;
+        loop {
+            let result = self.attempt(name, request.clone()).await;
+            let now = self.clock.monotonic();
+            if !matches!(result, Err(StoreError::Failed(_))) {
+                self.responsive_until.store(millis(now + RESPONSE_COUNTS_FOR), Ordering::Relaxed);
+                return result;
+            }
+            attempts += 1;
+            let is_throttling = millis(began) < self.responsive_until.load(Ordering::Relaxed);
+            if attempts >= if is_throttling { ATTEMPTS_WHILE_THROTTLED } else { ATTEMPTS } || now >= began + ATTEMPTS_TIME {
+                return result;
+            }
+            self.clock.sleep(BACKOFF_MAX.min(BACKOFF * (1 << (attempts - 1)))).await;
+        }
+    }
+
+    async fn attempt(&self, name: &str, request: Request) -> Result<Response, StoreError> {
         match &self.backend {
             #[cfg(feature = "object-store")]
             Backend::Real(store) => store.call(self.full_name(name), request).await,
-            Backend::Sim(store, clock) => store.call(clock, self.full_name(name), request).await,
+            Backend::Sim(store) => store.call(&self.clock, self.full_name(name), request).await,
         }
     }
 }

@@ -114,7 +114,7 @@ impl Run {
         let added = self.cluster.broker_ids().into_iter().find(|id| !replicas.contains(id)).expect("there is a fourth broker");
         replicas.retain(|id| *id != removed);
         replicas.push(added);
-        self.cluster.disk(added).set_latency(STALL / 3..=STALL / 3);
+        self.cluster.disk(added).set_latency(STALL / 9..=STALL / 9);
         reassign(&self.cluster, added, replicas).await;
         // A slow controller keeps the replica on its way into the ISR for longer.
         self.cluster.disk(self.cluster.ids()[0]).set_latency(STALL / 2..=STALL / 2);

@@ -21,6 +21,14 @@ const FETCH_BYTES: i32 = 4 << 20;
 /// The last version that names topics.
 const FETCH_VERSION: i16 = 12;
 
+/// The topic that gets the copies.
+#[derive(Debug, Clone, Copy)]
+pub struct Target<'a> {
+    pub name: &'a str,
+    /// Its records leave the disks, so a copy can wait for room.
+    pub is_tiered: bool,
+}
+
 /// What was copied of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -167,7 +175,7 @@ pub async fn copy_partition(
     (admin, producer): (&Admin, &Producer),
     (topic, partition): (&TopicDescription, &PartitionDescription),
     (holdings, is_compacted): (&Holdings, bool),
-    target: &str,
+    target: Target<'_>,
 ) -> Result<Recovered, RecoverError> {
     let (mut recovered, mut allowed_bytes) = (Recovered::default(), 0);
     for offsets in holdings.ranges(partition.index) {
@@ -192,10 +200,10 @@ pub async fn copy_partition(
                             let size = stored_size(&record);
                             if size > allowed_bytes {
                                 producer.flush().await?;
-                                allowed_bytes = room::next_step(admin, (target, partition.index), size).await?;
+                                allowed_bytes = room::next_step(admin, target, partition.index, size).await?;
                             }
                             allowed_bytes -= size;
-                            deliveries.push(producer.send(copy_of(&record, target)?.partition(partition.index)).await?);
+                            deliveries.push(producer.send(copy_of(&record, target.name)?.partition(partition.index)).await?);
                         }
                         Some(false) => {}
                         None => recovered.undecided += 1,

@@ -1,8 +1,10 @@
 //! Stops a copy before it fills a disk, because the broker would then purge the records that are still to be copied.
 
+use std::time::Duration;
+
 use milena_client::admin::Admin;
 
-use super::recover::RecoverError;
+use super::recover::{RecoverError, Target};
 use crate::extension::{self, Request, Response, call_broker};
 
 /// Other producers write too, so the brokers are asked again after this many bytes.
@@ -12,8 +14,22 @@ const MARGIN_BYTES: u64 = 4 << 20;
 /// A record is written to the journal as well as to its segment.
 const COPIES: u64 = 2;
 
-/// Returns how many bytes may be written to a partition of `topic` before the next call, which is at least `needed`.
-pub(super) async fn next_step(admin: &Admin, (topic, index): (&str, i32), needed: u64) -> Result<u64, RecoverError> {
+/// How often a copy into a tiered topic asks again, and for how many pauses it waits until segments have left the disks.
+const PAUSE: Duration = Duration::from_secs(1);
+const PAUSES_MAX: u32 = 600;
+
+/// Returns how many bytes may be written to a partition of `target` before the next call, which is at least `needed`.
+pub(super) async fn next_step(admin: &Admin, target: Target<'_>, index: i32, needed: u64) -> Result<u64, RecoverError> {
+    for _ in 0..if target.is_tiered { PAUSES_MAX } else { 0 } {
+        match step_now(admin, (target.name, index), needed).await {
+            Err(RecoverError::NoRoom { .. }) => tokio::time::sleep(PAUSE).await,
+            result => return result,
+        }
+    }
+    step_now(admin, (target.name, index), needed).await
+}
+
+async fn step_now(admin: &Admin, (topic, index): (&str, i32), needed: u64) -> Result<u64, RecoverError> {
     let described = admin.describe_topics(&[topic.to_owned()]).await?.remove(topic).transpose()?;
     let Some(described) = described else { return Ok(needed) };
     let mut step = STEP_BYTES_MAX.max(needed);

@@ -17,6 +17,10 @@ pub struct TierReport {
     pub loss: Option<String>,
     /// How long the oldest upload that is due has been pending.
     pub upload_delay_ms: u64,
+    /// The uploaded partitions whose leader has not read their manifest, so that their size and delay are unknown.
+    pub unread: u64,
+    /// How long a local segment has stayed beyond its local retention. `None` from releases before 0.11.0.
+    pub eviction_delay_ms: Option<u64>,
     /// The bytes in the store, over the partitions that the broker leads.
     pub bytes: u64,
     /// The partitions that serve nothing until they have continued the records in the store.

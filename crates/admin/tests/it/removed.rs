@@ -1,6 +1,9 @@
 //! Recovering removed records gives exactly the committed ones, wherever the deletion cuts a transaction or a batch.
 
-use milena_admin::removed::{self, recover::copy_partition};
+use milena_admin::removed::{
+    self,
+    recover::{Target, copy_partition},
+};
 use milena_client::admin::NewTopic;
 use milena_client::{Producer, ProducerConfig, ProducerRecord, TopicPartition};
 use milena_testkit::loopback_broker;
@@ -61,8 +64,14 @@ async fn recovered_records_are_the_committed_ones_below_the_log_start() {
         let described = admin.describe_topics(&[topic.to_owned()]).await.unwrap().remove(topic).unwrap().unwrap();
         let holdings = removed::find(&admin, described.id.0, []).await.unwrap();
         assert_eq!(holdings.ranges(0).iter().map(|range| (range.start, range.end)).collect::<Vec<_>>(), [(0, cut)]);
-        let copied =
-            within(copy_partition((&admin, &plain), (&described, &described.partitions[0]), (&holdings, false), &target)).await.unwrap();
+        let copied = within(copy_partition(
+            (&admin, &plain),
+            (&described, &described.partitions[0]),
+            (&holdings, false),
+            Target { name: &target, is_tiered: false },
+        ))
+        .await
+        .unwrap();
 
         let below = |fate: Fate| written.iter().filter(move |(offset, _, its)| *offset < cut && *its == fate);
         assert_eq!((copied.records, copied.undecided), (below(Fate::Committed).count() as u64, below(Fate::Open).count() as u64), "{cut}");

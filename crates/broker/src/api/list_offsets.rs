@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use milena_config::broker::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS;
 use milena_engine::log::Log;
 use milena_engine::replica::view::Isolation;
@@ -41,6 +42,9 @@ use crate::runtime::refusal::Refusal;
 
 /// The replica id of tools, which may ask any replica.
 const DEBUGGING_TOOL: i32 = -2;
+
+/// The partitions of one request that are searched together if the broker has an object store. Its cache bounds their memory.
+const SEARCHES_AT_ONCE: usize = 512;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -63,24 +67,35 @@ pub(super) async fn handle(context: &Context<'_>, mut request: ListOffsetsReques
         let limit = if request.timeout_ms > 0 { request.timeout_ms.into() } else { tier.option(REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS) };
         context.now().monotonic + Duration::from_millis(limit.unsigned_abs())
     });
-    for topic in &request.topics {
-        let mut answer = ListOffsetsTopicResponse { name: topic.name.clone(), ..ListOffsetsTopicResponse::default() };
-        for asked in &topic.partitions {
-            let found = if twice.contains(&(topic.name.as_str(), asked.partition_index)) {
-                Err(Refusal::of(ErrorCode::InvalidRequest))
-            } else {
-                let finding = find(context, &topic.name, asked, request.replica_id, isolation);
-                tokio::select! {
-                    biased;
-                    found = finding => found,
-                    () = context.node.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {
-                        Err(Refusal::of(ErrorCode::RequestTimedOut))
-                    }
+    let answer = async |topic: &str, asked: &ListOffsetsPartition| {
+        let found = if twice.contains(&(topic, asked.partition_index)) {
+            Err(Refusal::of(ErrorCode::InvalidRequest))
+        } else {
+            tokio::select! {
+                biased;
+                found = find(context, topic, asked, request.replica_id, isolation) => found,
+                () = context.node.os.clock.sleep_until(deadline.unwrap_or_default().0), if deadline.is_some() => {
+                    Err(Refusal::of(ErrorCode::RequestTimedOut))
                 }
-            };
-            answer.partitions.push(told(context.version, asked.partition_index, found));
+            }
+        };
+        told(context.version, asked.partition_index, found)
+    };
+    let at_once = if deadline.is_some() { SEARCHES_AT_ONCE } else { 1 };
+    let (mut answers, mut searches) = (Vec::new(), Vec::new());
+    for topic in &request.topics {
+        for asked in &topic.partitions {
+            searches.push(answer(&topic.name, asked));
+            if searches.len() >= at_once {
+                answers.extend(join_all(searches.drain(..)).await);
+            }
         }
-        response.topics.push(answer);
+    }
+    answers.extend(join_all(searches).await);
+    let mut answers = answers.into_iter();
+    for topic in &request.topics {
+        let partitions = answers.by_ref().take(topic.partitions.len()).collect();
+        response.topics.push(ListOffsetsTopicResponse { name: topic.name.clone(), partitions, ..ListOffsetsTopicResponse::default() });
     }
     response
 }

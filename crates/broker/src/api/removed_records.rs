@@ -10,7 +10,7 @@ use milena_admin::removed::{HeldRecords, Page, Piece, Place};
 use milena_engine::journal::Key;
 use milena_engine::log::FileKind;
 use milena_engine::log::removals::Recoverable;
-use milena_engine::tier::{SegmentId, TierSegment};
+use milena_engine::tier::{Manifest, SegmentId, TierSegment};
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::{ErrorCode, batch};
@@ -21,6 +21,7 @@ use crate::audit::sampler::{Happening, Sample};
 use crate::maintenance::held_segments;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
+use crate::replica::tier::Policy;
 use crate::runtime::refusal::Refusal;
 
 const PAGE_BYTES: usize = 2 << 20;
@@ -84,12 +85,27 @@ pub(super) async fn room(context: &Context<'_>, topic_id: TopicId) -> Result<u64
     context.replicas.background.run(measure).await.ok_or_else(Refusal::storage)?.map_err(|error| storage_error(&error))
 }
 
-/// The live topics of which this broker holds removed records on its disks, among those that the caller may describe.
+/// The live topics of which this broker holds removed records on its disks or in the object store, among those that the caller may describe.
 pub(super) async fn topics(context: &Context<'_>) -> Result<Vec<HeldRecords>, Refusal> {
     let replicas = Arc::clone(&context.broker.replicas);
     let sources = context.replicas.background.run(move || local_sources(&replicas, None)).await.ok_or_else(Refusal::storage)?;
+    let mut sources = sources.map_err(|error| storage_error(&error))?;
+    let hosted = Arc::clone(&context.replicas.partitions.hosted());
+    let now = context.node.now().wall;
+    for partition in hosted.topics().flat_map(|topic| topic.partitions()) {
+        // The leader has written the manifest that it knows, so most partitions need no request.
+        let known = context.replicas.tier.as_ref().and_then(|tier| tier.known_manifest(partition.key()));
+        let starts_earlier = |manifest: &Manifest| manifest.segments().first().is_some_and(|first| first.id.base < partition.log_start());
+        let may_hold = match known {
+            Some(manifest) => starts_earlier(&manifest) || manifest.held(now).next().is_some(),
+            None => Policy::of_partition(context.node, partition).tiering.is_enabled,
+        };
+        if may_hold {
+            sources.extend(stored_sources(context.replicas, partition).await?);
+        }
+    }
     let mut until_by_topic = BTreeMap::new();
-    for source in sources.map_err(|error| storage_error(&error))? {
+    for source in sources {
         let until = until_by_topic.entry(source.key.topic).or_insert(source.recoverable.until);
         *until = source.recoverable.until.max(*until);
     }

@@ -424,7 +424,7 @@ impl Slot {
 }
 
 fn stopped(error: CopyError) -> Problem {
-    Problem::lasting(format!("{error}; delete the topic here to copy it again"))
+    Problem::lasting(format!("{error}; save the records that only this copy has, and delete the topic here to copy it again"))
 }
 
 fn stalled(copy_end: Offset, source_end: Offset) -> Problem {

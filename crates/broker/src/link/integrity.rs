@@ -43,7 +43,7 @@ impl Driver {
                     FindingKind::Compaction,
                     format!(
                         "topic {topic}: the copy was behind for longer than delete.retention.ms, so it may keep deleted keys or aborted \
-                        records; delete the topic here to copy it again"
+                        records; save the records that only this copy has, and delete the topic here to copy it again"
                     ),
                 )),
             }

@@ -168,8 +168,14 @@ metrics! {
     tier_errors: Counter = "milena_tier_errors_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyErrorsPerSec";
     /// Bytes of record batches in the object store, over the partitions that this broker leads.
     tier_bytes: Gauge = "milena_tier_bytes", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes";
-    /// How long the oldest upload that is due has been pending.
-    tier_upload_delay: Gauge = "milena_tier_upload_delay_seconds";
+    /// How long the oldest upload that is due has been pending. It has no sample instead of 0 while a leader has not read its manifest.
+    tier_upload_delay: series::OptionalGauge = "milena_tier_upload_delay_seconds";
+    /// How long a local segment has stayed on this broker's disks beyond its topic's local retention.
+    tier_eviction_delay: Gauge = "milena_tier_eviction_delay_seconds";
+    /// Bytes of a topic in the object store, over the partitions that this broker leads. It has no sample while one of them is unknown.
+    topic_tier_bytes: Series<Numbers, ByTopic> = "milena_topic_tier_bytes";
+    /// How long the oldest upload that is due has been pending, over the same partitions.
+    topic_tier_upload_delay: Series<Numbers, ByTopic> = "milena_topic_tier_upload_delay_seconds";
     /// Problems with the object store that `milena cluster status` lists for this broker.
     tier_problems: Gauge = "milena_tier_problems";
     /// The age of the oldest verified recovery point among the partitions that this broker leads: a restore would lose later records.

@@ -184,7 +184,7 @@ impl Replicas {
     fn on_pressure_changed(&self, directory: &Path, (before, pressure): (Pressure, Pressure), free_bytes: u64, reserve: Reserve) {
         let (shortage, directory, reserve_bytes) = (self.space.shortage(directory), directory.display(), reserve.bytes());
         if pressure > before {
-            let hint = "lower a topic's retention, delete a topic or enlarge the disk; writes resume by themselves";
+            let hint = "enlarge the disk, or free space as `milena cluster status` describes; writes resume by themselves";
             tracing::error!(%directory, free_bytes, reserve_bytes, shortage, refuses = ?pressure, hint, "log_directory_full");
             self.space.filled.notify_one();
         } else if pressure == Pressure::None {

@@ -214,11 +214,12 @@ fn totals(partitions: &[&TierPartition]) -> [String; 4] {
     let stored: Option<u64> = partitions.iter().map(|it| it.stored_bytes.or((use_of(it) == "local").then_some(0))).sum();
     let pending: i64 =
         partitions.iter().map(|it| it.log_end - it.stored_end.unwrap_or(0).clamp(it.local_start, it.log_end.max(it.local_start))).sum();
+    let delay = partitions.iter().map(|it| it.upload_delay_ms).max().unwrap_or(0) / 1000;
     [
         HumanBytes(partitions.iter().map(|it| it.local_bytes).sum()).to_string(),
         stored.map_or("unknown".to_owned(), |bytes| HumanBytes(bytes).to_string()),
         pending.to_string(),
-        format!("{} s", partitions.iter().map(|it| it.upload_delay_ms).max().unwrap_or(0) / 1000),
+        if stored.is_none() && delay == 0 { "unknown".to_owned() } else { format!("{delay} s") },
     ]
 }
 

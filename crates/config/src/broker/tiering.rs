@@ -98,6 +98,9 @@ options! { TIERING_ROWS:
     STORE_S3_KEY_ID: password "rsm.config.storage.aws.access.key.id" = null, Any, Medium, ReadOnly, Works, own;
     /// The secret of the S3 access key.
     STORE_S3_SECRET_KEY: password "rsm.config.storage.aws.secret.access.key" = null, Any, Medium, ReadOnly, Works, own;
+    /// A properties file with `aws.access.key.id`, `aws.secret.access.key` and optionally `aws.session.token`. The broker reads it for each
+    /// request, so the key can be replaced without a restart.
+    STORE_S3_KEY_FILE: string "rsm.config.storage.aws.credentials.file" = null, Any, Medium, ReadOnly, Works, own;
     /// The Google Cloud Storage bucket that serves as the object store.
     STORE_GCS_BUCKET: string "rsm.config.storage.gcs.bucket.name" = null, NotEmpty, Medium, ReadOnly, Works, own;
     /// The key file of a service account. Without it, the broker uses the application default credentials.

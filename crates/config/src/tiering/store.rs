@@ -28,6 +28,8 @@ pub struct StoreConfig {
     pub prefix: String,
     /// Uploads to S3 carry a checksum.
     pub sends_checksums: bool,
+    /// The file that holds the S3 key.
+    pub key_file: Option<String>,
 }
 
 /// A kind of store and how to reach it. Without keys, the provider's default credentials apply.
@@ -58,7 +60,11 @@ impl StoreConfig {
         let prefix = if prefix.is_empty() || prefix.ends_with('/') { prefix } else { format!("{prefix}/") };
         let mut backends = [directory(settings)?, s3(settings)?, gcs(settings)?, azure(settings)?].into_iter().flatten();
         match (backends.next(), backends.next()) {
-            (Some(backend), None) => Ok(Some(Self { backend, prefix, sends_checksums: settings.get(STORE_S3_CHECKSUM) })),
+            (Some(backend), None) => {
+                let why = "it needs an S3 bucket, and replaces rsm.config.storage.aws.access.key.id and its secret";
+                let key_file = checked(settings, STORE_S3_KEY_FILE, |_| matches!(backend, Backend::S3 { key: None, .. }), why)?;
+                Ok(Some(Self { backend, prefix, sends_checksums: settings.get(STORE_S3_CHECKSUM), key_file }))
+            }
             _ => Err(Fault::Refused {
                 option: REMOTE_LOG_STORAGE_SYSTEM_ENABLE.row.name,
                 value: "true".to_owned(),

@@ -172,3 +172,57 @@ fn corrupt_objects_are_refused() {
         }
     }
 }
+
+/// Plays `days` of uploads of `bytes` each with sizes only. Returns the largest manifest, and the bytes that merges have written.
+fn history(days: i64, bytes: u64) -> (u64, u64) {
+    const INTERVAL_MS: i64 = 300_000;
+    let options = LogOptions { retention_ms: Some(400 * 86_400_000), ..LogOptions::DEFAULT };
+    let (mut manifest, mut longest, mut rewritten) = (Manifest::default(), 0, 0);
+    for number in 0..days * 86_400_000 / INTERVAL_MS {
+        let (id, since) = (SegmentId { base: Offset(number), epoch: LeaderEpoch(1), random: 0 }, Timestamp(number * INTERVAL_MS));
+        let largest = Some(crate::log::TimeOffset { timestamp: since, offset: id.base });
+        let uploaded = TierSegment { id, end: Offset(number + 1), bytes, index_bytes: 0, largest, since, is_truncated: false };
+        manifest.push(uploaded, &Default::default());
+        longest = longest.max(manifest.segments().len());
+        // One search in sixteen uploads finds the same runs, and keeps the test quick.
+        if number % 16 == 0
+            && let Some(run) = merge::mergeable(&manifest, &Log::empty(options, Offset((number - 12).max(0)), Now::default()))
+        {
+            let sources = &manifest.segments()[run.clone()];
+            let bytes = sources.iter().map(|source| source.bytes).sum();
+            rewritten += bytes;
+            manifest.replace(run.clone(), TierSegment { id: sources[0].id, since: sources[0].since, bytes, ..sources[run.len() - 1] });
+        }
+    }
+    let entry_bytes = (manifest.to_bytes().len() / manifest.segments().len()) as u64;
+    (longest as u64 * entry_bytes, rewritten)
+}
+
+#[test]
+fn a_year_at_ten_kilobytes_a_second_keeps_the_manifest_below_a_tenth_of_an_upload() {
+    const UPLOAD: u64 = 3_000_000;
+    let (largest, rewritten) = history(365, UPLOAD);
+    assert!(largest <= UPLOAD / 10, "{largest}");
+    assert!(rewritten <= 365 * 288 * UPLOAD, "each record is merged at most once: {rewritten}");
+    assert_eq!(history(7, UPLOAD).1, 0, "a short history is left as it is");
+}
+
+#[test]
+fn a_merged_segment_spans_several_objects() {
+    let id = SegmentId { base: Offset::ZERO, epoch: LeaderEpoch(1), random: 1 };
+    let (mut merger, mut objects, mut bytes) = (merge::Merger::new(id), Vec::new(), 0);
+    for offset in 0..40 {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(1, None, Some(&vec![7; 1 << 20]), &[]).unwrap();
+        let mut batch = builder.build();
+        milena_protocol::batch::header::set_base_offset(&mut batch, offset);
+        objects.extend(merger.on_part(&batch).unwrap());
+        bytes += batch.len() as u64;
+    }
+    objects.extend(merger.last_object());
+    assert_eq!(objects.iter().map(|(number, object)| (*number, object.len() >> 20)).collect::<Vec<_>>(), [(0, 16), (1, 16), (2, 8)]);
+    let source = TierSegment { id, end: Offset(40), bytes, index_bytes: 0, largest: None, since: Timestamp(0), is_truncated: false };
+    let index = SegmentIndex::parse(id, &merger.finish(Timestamp(1), &[source]).unwrap().1).unwrap();
+    let is_intact = |part: &Part| part.matches(&objects[part.object as usize].1[part.position as usize..][..part.length as usize]);
+    assert!(index.parts_from(Offset::ZERO).iter().all(is_intact));
+}

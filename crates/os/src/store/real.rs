@@ -1,6 +1,6 @@
 //! The stores of the `object_store` crate. Requests run on their own thread, because signing an upload hashes all of it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
@@ -13,21 +13,61 @@ use object_store::path::Path;
 use object_store::{ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use tokio::runtime::Runtime;
 
+use super::key_file::{self, Key};
 use super::{Request, Response, StoreError};
 
 /// For one attempt. It allows an upload at 280 KiB/s.
 const ATTEMPT_TIMEOUT: &str = "60s";
-/// For a request with its retries, and for a file system that hangs.
+/// For a request with several pages, and for a file system that hangs.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const BLOCKING_THREADS_MAX: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct RealStore {
-    objects: Arc<dyn ObjectStore>,
+    client: Arc<Client>,
     /// The store lists objects in the order of their names. A directory and S3's directory buckets do not.
     is_ordered: bool,
     /// Taken when it is dropped.
     runtime: Option<Runtime>,
+}
+
+/// The library's client, which is replaced when the key file changes.
+struct Client {
+    config: StoreConfig,
+    current: Mutex<(Option<Key>, Arc<dyn ObjectStore>)>,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.config.fmt(f)
+    }
+}
+
+impl Client {
+    fn new(config: &StoreConfig) -> Result<Self, StoreError> {
+        let key = read_key(config)?;
+        let objects = connect(config, key.as_ref())?;
+        Ok(Self { config: config.clone(), current: Mutex::new((key, objects)) })
+    }
+
+    /// Reads the key file, which costs little beside a request.
+    fn objects(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
+        let key = read_key(&self.config)?;
+        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        if key != current.0 {
+            let objects = connect(&self.config, key.as_ref())?;
+            *current = (key, objects);
+        }
+        Ok(Arc::clone(&current.1))
+    }
+}
+
+fn read_key(config: &StoreConfig) -> Result<Option<Key>, StoreError> {
+    config.key_file.as_deref().map(key_file::read).transpose().map_err(StoreError::Failed)
+}
+
+fn connect(config: &StoreConfig, key: Option<&Key>) -> Result<Arc<dyn ObjectStore>, StoreError> {
+    client(&config.backend, config.sends_checksums, key).map_err(|error| StoreError::Failed(describe(&error)))
 }
 
 impl RealStore {
@@ -37,23 +77,24 @@ impl RealStore {
             Backend::S3 { bucket, .. } => !bucket.ends_with("--x-s3"),
             Backend::Gcs { .. } | Backend::Azure { .. } => true,
         };
-        let objects = client(&config.backend, config.sends_checksums).map_err(|error| StoreError::Failed(describe(&error)))?;
+        let client = Arc::new(Client::new(config)?);
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         builder.worker_threads(1).max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("object-store").enable_all();
-        Ok(Self { objects, is_ordered, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
+        Ok(Self { client, is_ordered, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
     }
 
     pub(super) async fn call(&self, name: String, request: Request) -> Result<Response, StoreError> {
-        let (objects, is_ordered) = (Arc::clone(&self.objects), self.is_ordered);
+        let (client, is_ordered) = (Arc::clone(&self.client), self.is_ordered);
         let is_create = matches!(request, Request::Create(_));
         let is_transfer = matches!(request, Request::Put(_) | Request::Get(_));
         let task = self.runtime.as_ref().expect("the store is not being dropped").spawn(async move {
+            let objects = client.objects()?;
             match tokio::time::timeout(REQUEST_TIMEOUT, perform(&*objects, &Path::from(name.as_str()), request, is_ordered)).await {
                 Ok(Ok(response)) => Ok(response),
                 Ok(Err(Error::NotFound { source, .. })) if !source.to_string().contains("NoSuchBucket") => Err(StoreError::NotFound(name)),
                 Ok(Err(Error::AlreadyExists { .. } | Error::Precondition { .. })) if is_create => Err(StoreError::Exists(name)),
-                Ok(Err(error)) => Err(StoreError::Failed(format!("{name}: {}", describe(&error)))),
-                Err(_) => Err(StoreError::Failed(format!("{name}: no response within {} s", REQUEST_TIMEOUT.as_secs()))),
+                Ok(Err(error)) => Err(StoreError::Failed(format!("{} (object {name})", describe(&error)))),
+                Err(_) => Err(StoreError::Failed(format!("no response within {} s (object {name})", REQUEST_TIMEOUT.as_secs()))),
             }
         });
         let _abort = is_transfer.then(|| AbortOnDrop(task.abort_handle()));
@@ -77,24 +118,29 @@ impl Drop for RealStore {
     }
 }
 
-fn client(backend: &Backend, sends_checksums: bool) -> object_store::Result<Arc<dyn ObjectStore>> {
-    // The callers retry with their own backoff, and report the failure meanwhile.
-    let retry = RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+fn client(backend: &Backend, sends_checksums: bool, from_file: Option<&Key>) -> object_store::Result<Arc<dyn ObjectStore>> {
+    // `Store` repeats a request, and the library would log each repetition.
+    let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
     Ok(match backend {
         // It is not created, because it may be on a file system that is not mounted yet.
         Backend::Directory { root } => Arc::new(LocalFileSystem::new_with_prefix(root)?.with_fsync(true).with_automatic_cleanup(true)),
         Backend::S3 { bucket, region, endpoint, is_path_style, key } => {
+            let configured = key.as_ref().map(|(id, secret)| s3::AccessKey { id: id.reveal(), secret: secret.reveal() });
             let access = s3::Access {
                 bucket,
                 region: region.as_deref(),
                 endpoint: endpoint.as_deref(),
                 is_path_style: *is_path_style,
-                key: key.as_ref().map(|(id, secret)| s3::AccessKey { id: id.reveal(), secret: secret.reveal() }),
+                key: from_file.map(|key| s3::AccessKey { id: &key.id, secret: &key.secret }).or(configured),
                 sends_checksums,
                 timeout: ATTEMPT_TIMEOUT,
             };
+            let mut builder = access.builder(ClientOptions::new());
+            if let Some(token) = from_file.and_then(|key| key.token.as_deref()) {
+                builder = builder.with_token(token);
+            }
             // The option also overrides the environment if it asks for the path style.
-            Arc::new(access.builder(ClientOptions::new()).with_virtual_hosted_style_request(!is_path_style).with_retry(retry).build()?)
+            Arc::new(builder.with_virtual_hosted_style_request(!is_path_style).with_retry(retry).build()?)
         }
         Backend::Gcs { bucket, credentials_path } => {
             let with_file = |path| GoogleCloudStorageBuilder::new().with_service_account_path(path);
@@ -184,10 +230,15 @@ async fn list_page(
     Ok(page)
 }
 
-/// One line that includes the root cause, which the library's own message often leaves out.
+/// One line with the root cause. The library's own message ends with that cause, or leaves it out.
 fn describe(error: &Error) -> String {
-    let (text, root) = (error.to_string(), std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source()).last());
-    let root = root.map(ToString::to_string).filter(|root| !text.contains(root.as_str()));
-    let text = root.map_or_else(|| text.clone(), |root| format!("{text}: {root}"));
-    text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(600).collect()
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    let root = causes.last().map(ToString::to_string).unwrap_or_default();
+    let text = match error {
+        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+            format!("the store refuses the key, or the key lacks a permission: {root}")
+        }
+        _ => root,
+    };
+    text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(300).collect()
 }

@@ -93,6 +93,7 @@ fn store_faults(random: &mut Random) -> StoreFaults {
         0 => faults.failures = 1000,
         1 => faults.hangs = true,
         2..=4 => (faults.failures, faults.lost_responses, faults.late_effects) = (40, 60, 60),
+        5 | 6 => faults.failures = 300,
         _ => {}
     }
     faults
@@ -124,7 +125,7 @@ async fn inject_fault(cluster: &mut TestCluster, model: &mut Model, random: &mut
         _ => cluster.heal(),
     }
     // A replica that is behind the leader's local records needs the store to rejoin.
-    cluster.network().store().set_faults(|faults| (faults.hangs, faults.failures) = (false, faults.failures.min(40)));
+    cluster.network().store().set_faults(|faults| (faults.hangs, faults.failures) = (false, faults.failures.min(300)));
     cluster.wait_for_isr(TOPIC, 0, &BROKERS).await;
     if kind <= 3 { crashed.len() as u64 } else { 0 }
 }

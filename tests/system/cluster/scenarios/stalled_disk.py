@@ -64,4 +64,7 @@ def page_cache_loses(context: Context) -> None:
     print(f"  detected: {missing} acknowledged records are missing")
 
 
-SCENARIOS: dict[str, Callable[[Context], None]] = {"stalled_majority": majority_survives, "stalled_page_cache": page_cache_loses}
+SCENARIOS: dict[str, Callable[[Context], None]] = {
+    "volume_stalled_majority": majority_survives,
+    "volume_stalled_page_cache": page_cache_loses,
+}

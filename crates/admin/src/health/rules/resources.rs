@@ -11,7 +11,9 @@ const REPLICAS_NAMED: usize = 20;
 const DISK_WARNING_PERCENT: u128 = 90;
 const DAY_SECONDS: i64 = 86_400;
 const CERTIFICATE_WARNING_DAYS: i64 = 14;
-const FREE_SPACE: &str = "Enlarge the disk, delete topics, or lower retention.bytes or retention.ms with `milena configs --alter`.";
+const FREE_SPACE: &str = "Enlarge the disk, or lower local.retention.ms of a tiered topic, which deletes nothing. For another topic, \
+    lower retention.bytes or retention.ms with `milena configs --alter`, which deletes records and does not shrink a compacted topic. Change a \
+    link's copy at its source. Delete a topic only if no application keeps its state in it.";
 
 pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
     let (id, Some(report)) = (node.id, &node.report) else { return Vec::new() };
@@ -38,7 +40,7 @@ pub(super) fn findings(node: &NodeView) -> Vec<Finding> {
     // Not about the broker, which must stay ready: no other broker could serve those records either.
     let loss = report.storage.as_ref().and_then(|storage| storage.tier.as_ref()?.loss.as_ref()).map(|loss| {
         let remedy =
-            "Do as the message says. Restore a lost object from a copy of the bucket, or give its records up with `milena delete-records`.";
+            "Do as the message says. Restore a lost object from a copy of the bucket, or give its records up with `milena delete-records`, which also deletes all earlier ones.";
         Finding::problem("tier_damaged", format!("broker {id} found damage in the object store; {loss}"), remedy)
     });
     findings.into_iter().map(|finding| finding.about(id)).chain(loss).collect()
@@ -60,7 +62,7 @@ fn damage(id: i32, storage: &StorageReport) -> Vec<Finding> {
     let remedy = "Start any replica that is down and wait for the repair. If no copy is left, see `milena cluster accept-loss --help`.";
     let starts = storage.unconfirmed_starts.iter().take(REPLICAS_NAMED).map(|it| {
         let message = format!("{}-{} on broker {id} lacks {}, which another replica keeps", it.topic, it.partition, offsets(&it.offsets));
-        let remedy = "Stop the broker, remove the partition's directory and start it again. If the records should be gone, run `milena delete-records`.";
+        let remedy = "If another replica is in sync, stop the broker, remove the partition's directory and start it again. If the records should be gone, run `milena delete-records`.";
         Finding::warning("log_start_unconfirmed", message, remedy)
     });
     lines.map(|line| Finding::problem("replica_damaged", line, remedy)).chain(starts).chain(tier(id, storage)).collect()
@@ -83,6 +85,11 @@ fn tier(id: i32, storage: &StorageReport) -> Vec<Finding> {
             remedy,
         )
     });
+    let overdue = tier.eviction_delay_ms.filter(|delay| *delay > UPLOAD_DELAY_MAX_MS).map(|delay| {
+        let message = format!("a segment has stayed on broker {id} for {} min beyond its local retention", delay / 60_000);
+        let remedy = "Run `milena cluster tier` for the cause. A segment leaves the disk once it is uploaded and read back. Do not lower retention.ms.";
+        Finding::warning("tier_eviction_overdue", message, remedy)
+    });
     let restoring = (tier.restoring > 0).then(|| {
         let message =
             format!("broker {id} does not serve {} until it has read the object store", count(tier.restoring as usize, "partition"));
@@ -92,7 +99,7 @@ fn tier(id: i32, storage: &StorageReport) -> Vec<Finding> {
         let message = "the restore is unfinished, so groups, schema IDs and connectors may not match the restored records".to_owned();
         Finding::warning("restore_unfinished", message, "Keep clients away, and run the same `milena cluster restore` again.")
     });
-    [failing, delayed, restoring, unfinished].into_iter().flatten().collect()
+    [failing, delayed, overdue, restoring, unfinished].into_iter().flatten().collect()
 }
 
 fn directories(id: i32, storage: &StorageReport) -> Vec<Finding> {
@@ -147,7 +154,7 @@ fn inodes(id: i32, disk: &DiskReport) -> Option<Finding> {
     let (total, free) = (disk.total_inodes.filter(|total| *total > 0)?, disk.free_inodes?);
     let (used, total) = (u128::from(total.saturating_sub(free)) * 100, u128::from(total));
     let message = format!("the disk of {} on node {id} has used {}% of its inodes, with {free} free", disk.path, used / total);
-    let remedy = "Raise segment.ms or segment.bytes, lower the retention, delete topics, or enlarge the file system.";
+    let remedy = "Enlarge the file system, or raise segment.ms or segment.bytes. Lower local.retention.ms of a tiered topic, and the retention only of others.";
     (used > DISK_WARNING_PERCENT * total).then(|| Finding::warning("disk_nearly_full", message, remedy))
 }
 

@@ -54,6 +54,15 @@ impl Visit<'_> {
         Ok(Next::soon_if(has_more))
     }
 
+    /// Notes the segments that the local retention no longer keeps, whether or not they are uploaded.
+    pub(super) fn note_overdue_eviction(&self) -> Result<(), TierError> {
+        let now = self.tier.node.now();
+        let due_to = self.partition.look(|log, view| plan::evictable_to(now.wall, log, &self.policy.tiering, view.last_stable, None))?;
+        let due_to = due_to.filter(|_| self.policy.mode == Mode::Tiered);
+        self.tier.status.note_evictable(self.key, now.monotonic, self.partition.local_start(), due_to);
+        Ok(())
+    }
+
     /// The offset up to which the store has `offsets` intact. It remembers the damage that ends there.
     pub(super) async fn read_back(&self, manifest: &Manifest, offsets: Range<Offset>) -> Result<Offset, TierError> {
         let first = manifest.segments().partition_point(|segment| segment.end <= offsets.start);

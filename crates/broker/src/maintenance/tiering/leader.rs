@@ -39,6 +39,7 @@ impl Visit<'_> {
             None => {
                 let loaded = self.load_manifest().await?;
                 progress.point.inherit(loaded.complete_at, loaded.end());
+                self.inherit_deadline(progress, &loaded);
                 self.survey_tail(&loaded, &mut repairs).await?;
                 loaded
             }
@@ -61,6 +62,16 @@ impl Visit<'_> {
         };
         self.note_point(progress, &current)?;
         Ok(Next::soon_if(surveyed? || is_repaired || awaits_start || has_more || self.can_replace_damage(&current)))
+    }
+
+    /// The records that the previous leader has not uploaded may have waited since its recovery point.
+    fn inherit_deadline(&self, progress: &mut Progress, manifest: &Manifest) {
+        let (Some(complete_at), Some(since)) = (manifest.complete_at, &mut progress.unstored_since) else { return };
+        let now = self.tier.node.now();
+        let waited = Duration::from_millis(now.wall.get().saturating_sub(complete_at.get()).max(0).unsigned_abs());
+        if manifest.writer_epoch < self.partition.leader_epoch() {
+            progress.inherited_wait = waited.saturating_sub(now.monotonic - *since);
+        }
     }
 
     /// Uploads and commits what is due. Returns the latest manifest, and whether more is due.
@@ -99,6 +110,7 @@ impl Visit<'_> {
         let has_more = has_uploaded && self.has_closed_after(current.end());
         if has_uploaded {
             progress.unstored_since = progress.unstored_since.filter(|_| !self.is_overdue(progress) || has_more);
+            progress.inherited_wait = Duration::ZERO;
         }
         self.note_pending(progress, &current)?;
         Ok((current, has_more))
@@ -177,7 +189,11 @@ impl Visit<'_> {
         let deadline = u64::try_from(self.tier.option(TIER_UPLOAD_DEADLINE_MS)).ok().map(Duration::from_millis);
         let is_prompt = self.upload_rules().is_some_and(|rules| rules.copy_lag_ms == Some(0) || rules.copy_lag_bytes == Some(0));
         let deadline = deadline.map(|deadline| if &*self.partition.topic == SCHEMAS { Duration::ZERO } else { deadline });
-        is_prompt && progress.unstored_since.zip(deadline).is_some_and(|(since, limit)| self.tier.node.monotonic() >= since + limit)
+        is_prompt
+            && progress
+                .unstored_since
+                .zip(deadline)
+                .is_some_and(|(since, limit)| self.tier.node.monotonic() + progress.inherited_wait >= since + limit)
     }
 
     fn ranges(&self, progress: &Progress, manifest: &Manifest, (log, view): (&Log, View), urgency: Option<Urgency>) -> Vec<Range<Offset>> {
@@ -188,7 +204,7 @@ impl Visit<'_> {
             .unwrap_or_default()
     }
 
-    fn note_pending(&self, progress: &mut Progress, manifest: &Manifest) -> Result<(), TierError> {
+    pub(super) fn note_pending(&self, progress: &mut Progress, manifest: &Manifest) -> Result<(), TierError> {
         let now = self.tier.node.monotonic();
         // The high watermark of a new or cut-off leader may lag behind what another leader has committed.
         if !self.partition.is_high_watermark_stale() && !self.partition.is_in_doubt() {
@@ -196,6 +212,9 @@ impl Visit<'_> {
         }
         let is_behind = self.partition.look(|log, view| view.last_stable > manifest.end().max(log.start()))?;
         progress.unstored_since = progress.unstored_since.or(Some(now)).filter(|_| is_behind);
+        if !is_behind {
+            progress.inherited_wait = Duration::ZERO;
+        }
         let is_due = self.partition.look(|log, view| !self.ranges(progress, manifest, (log, view), None).is_empty())?;
         self.tier.status.set_pending(self.key, is_due.then_some(now));
         Ok(())

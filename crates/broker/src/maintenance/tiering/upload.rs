@@ -72,18 +72,23 @@ impl Visit<'_> {
     }
 
     async fn upload_merged(&self, segments: &[TierSegment], epoch: LeaderEpoch) -> Result<TierSegment, TierError> {
-        let mut sources = Vec::new();
-        for segment in segments {
-            let (index, mut batches) = (self.tier.fetch_index(self.key, segment.id).await?, Vec::new());
-            for part in index.parts_from(segment.id.base) {
-                batches.extend_from_slice(&self.tier.fetch_part(self.key, segment.id, *part).await?);
-            }
-            sources.push(merge::Source { segment, index, batches });
-        }
         let id = SegmentId { base: segments[0].id.base, epoch, random: self.tier.node.os.entropy.next_u64() };
-        let corrupt = || TierError::Corrupt(self.tier.store.full_name(&names::segment(self.key, segments[0].id)));
-        let (merged, object, index) = merge::merge(self.tier.node.now().wall, id, &sources).ok_or_else(corrupt)?;
-        self.put_batches(id, 0, object).await?;
+        let corrupt = |source: &TierSegment| TierError::Corrupt(self.tier.store.full_name(&names::segment(self.key, source.id)));
+        let mut merger = merge::Merger::new(id);
+        for source in segments {
+            let index = self.tier.fetch_index(self.key, source.id).await?;
+            for part in index.parts_from(source.id.base) {
+                let bytes = self.tier.fetch_part(self.key, source.id, *part).await?;
+                for (number, object) in merger.on_part(&bytes).ok_or_else(|| corrupt(source))? {
+                    self.put_batches(id, number, object).await?;
+                }
+            }
+            merger.on_index(index);
+        }
+        if let Some((number, object)) = merger.last_object() {
+            self.put_batches(id, number, object).await?;
+        }
+        let (merged, index) = merger.finish(self.tier.node.now().wall, segments).ok_or_else(|| corrupt(&segments[0]))?;
         self.tier.store.put(&names::index(self.key, id), index.into()).await?;
         self.tier.read_back(self.key, &merged, id.base..merged.end, u64::MAX).await?;
         Ok(merged)

@@ -35,6 +35,8 @@ pub(super) struct Progress {
     pub(super) point: RecoveryPoint,
     /// Since when stable records have not been uploaded.
     pub(super) unstored_since: Option<Monotonic>,
+    /// How long they may have waited at the previous leader.
+    pub(super) inherited_wait: Duration,
 }
 
 /// When the partition needs its next visit.
@@ -83,6 +85,13 @@ impl Visit<'_> {
         }
         let is_rehearsal = self.is_rehearsal();
         let known = self.tier.known_manifest(self.key);
+        // Before any request, so that the delays grow while the store is down.
+        if !is_rehearsal {
+            self.note_overdue_eviction()?;
+        }
+        if known.is_none() && partition.is_leader() && !is_rehearsal {
+            self.note_pending(progress, &Manifest::default())?;
+        }
         // The owner's retention keeps deleting what a rehearsal reads.
         let is_outrun = is_rehearsal && known.as_ref().is_some_and(|known| known.start() > partition.log_start());
         if start.is_doubtful || start.is_unchecked || (has_tiered && (known.is_none() || is_outrun)) {

@@ -77,7 +77,7 @@ pub(crate) enum TierError {
     #[error("an object in {0} is missing or has the wrong size")]
     Incomplete(String),
     #[error(
-        "{0} has objects, but the partition has no manifest; restore its manifests, or remove that directory to start without its records"
+        "{0} has objects, but the partition has no manifest; restore its manifests. Removing that directory deletes the partition's history for good"
     )]
     NoManifest(String),
     #[error("object {0} is corrupt")]
@@ -211,7 +211,7 @@ impl Tier {
     pub(crate) fn open(node: &Arc<NodeContext>) -> Result<Option<Arc<Self>>, StoreError> {
         let config = StoreConfig::of(&node.config.settings).map_err(|fault| StoreError::Failed(fault.to_string()))?;
         let Some(config) = config else { return Ok(None) };
-        let uses_environment = matches!(config.backend, Backend::S3 { key: None, .. });
+        let uses_environment = matches!(config.backend, Backend::S3 { key: None, .. }) && config.key_file.is_none();
         if uses_environment && milena_os::process::environment().any(|(name, _)| name == "AWS_PROFILE") {
             let hint = "the broker does not read profiles; it uses AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or else the host's role";
             tracing::warn!(hint, "aws_profile_ignored");

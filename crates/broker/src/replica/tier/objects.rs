@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use milena_config::broker::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND;
 use milena_engine::journal::Key;
 use milena_engine::tier::{Listing, Manifest, Part, SegmentId, SegmentIndex, TierSegment, names};
 use milena_engine::types::Offset;
@@ -186,7 +185,6 @@ impl Tier {
 
     pub(crate) async fn fetch_part(&self, key: Key, id: SegmentId, part: Part) -> Result<Bytes, TierError> {
         let name = names::batches(key, id, part.object);
-        self.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
         let bytes = self.store.get(&name, Some(part.range())).await?;
         self.node.metrics.tier_downloaded_bytes.add(bytes.len() as u64);
         if !part.matches(&bytes) {

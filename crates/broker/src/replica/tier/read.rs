@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_config::broker::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS;
+use milena_config::broker::{REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS, REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND};
 use milena_engine::journal::Key;
 use milena_engine::log::{AbortedTransaction, TimeOffset};
 use milena_engine::metadata::EPOCH_MARGIN;
@@ -20,6 +20,9 @@ use crate::replica::partition::read::Ask;
 
 /// Parts of the same segment that are downloaded ahead of a reader.
 const READ_AHEAD: usize = 2;
+/// Later segments are downloaded ahead until they have as many bytes as those parts, or are this many.
+const SEGMENTS_AHEAD: usize = 8;
+const BYTES_AHEAD: u64 = 8 << 20;
 
 /// The verified part that holds an offset.
 #[derive(Debug)]
@@ -186,13 +189,29 @@ impl Tier {
         }
     }
 
-    /// Begins the first of `parts`, and the next ones and the next index while the cache is at most half in use.
+    /// Begins the first of `parts`, and the next ones, also of later segments, while the cache is at most half in use.
     fn read_ahead(self: &Arc<Self>, key: Key, manifest: &Manifest, segment: &TierSegment, parts: Vec<Part>) {
         for (part, need) in parts.iter().zip([Need::Now].into_iter().chain([Need::Later; READ_AHEAD])) {
             self.begin((Name::Part(segment.id, part.end), part.length.into()), need, || self.download_part(key, segment.id, *part));
         }
-        if let Some(next) = manifest.segment_at(segment.end).filter(|_| parts.len() <= READ_AHEAD) {
-            self.begin((Name::Index(next.id), next.index_bytes.into()), Need::Later, || self.download_index(key, next.id));
+        if parts.len() > READ_AHEAD {
+            return;
+        }
+        let mut ahead: u64 = parts.iter().skip(1).map(|part| u64::from(part.length)).sum();
+        let later = std::iter::successors(manifest.segment_at(segment.end), |before| manifest.segment_at(before.end));
+        for next in later.take(SEGMENTS_AHEAD) {
+            let download = self.begin((Name::Index(next.id), next.index_bytes.into()), Need::Later, || self.download_index(key, next.id));
+            // A later read begins the parts of an index that has not arrived yet.
+            let arrived = download.and_then(|outcome| outcome.borrow().clone());
+            if let Some((Ok(Content::Index(index)), _)) = arrived
+                && let Some(part) = index.parts_from(next.id.base).first()
+            {
+                self.begin((Name::Part(next.id, part.end), part.length.into()), Need::Later, || self.download_part(key, next.id, *part));
+            }
+            ahead += next.bytes;
+            if ahead >= BYTES_AHEAD {
+                break;
+            }
         }
     }
 
@@ -203,6 +222,9 @@ impl Tier {
 
     fn download_part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> impl Future<Output = Result<Content, TierError>> + use<> {
         let tier = Arc::clone(self);
-        async move { tier.fetch_part(key, id, part).await.map(Content::Part) }
+        async move {
+            tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
+            tier.fetch_part(key, id, part).await.map(Content::Part)
+        }
     }
 }

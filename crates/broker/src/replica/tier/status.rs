@@ -9,7 +9,7 @@ use milena_config::tiering;
 use milena_engine::journal::Key;
 use milena_engine::tier::report::{Report, ReportedBackup, ReportedPartition};
 use milena_engine::tier::{Mode, names};
-use milena_engine::types::{Monotonic, Timestamp};
+use milena_engine::types::{Monotonic, Offset, Timestamp};
 
 use super::{Policy, Tier, TierError, lock};
 use crate::cluster::NodeContext;
@@ -39,6 +39,8 @@ pub(crate) struct Status {
     problems: Mutex<BTreeMap<Subject, Problem>>,
     /// Since when an upload has been due.
     pending: Mutex<BTreeMap<Key, Monotonic>>,
+    /// The local start that has been due for longest, and since when.
+    evictable: Mutex<BTreeMap<Key, (Offset, Monotonic)>>,
     /// The partitions that this broker leads and uploads.
     points: Mutex<BTreeMap<Key, Point>>,
     /// The metadata backup, if this broker maintains it.
@@ -103,6 +105,13 @@ impl Status {
         }
     }
 
+    /// The local retention calls for a local start of `due_to`, if any.
+    pub(crate) fn note_evictable(&self, key: Key, now: Monotonic, local_start: Offset, due_to: Option<Offset>) {
+        let mut evictable = lock(&self.evictable);
+        let earlier = evictable.remove(&key).filter(|(offset, _)| *offset > local_start);
+        evictable.extend(due_to.map(|offset| (key, earlier.unwrap_or((offset, now)))));
+    }
+
     /// `None` if this broker no longer leads and uploads the partition.
     pub(crate) fn set_point(&self, key: Key, point: Option<Point>) {
         match point {
@@ -128,6 +137,7 @@ impl Status {
     pub(super) fn retain(&self, is_hosted: impl Fn(Key) -> bool) {
         lock(&self.points).retain(|key, _| is_hosted(*key));
         lock(&self.pending).retain(|key, _| is_hosted(*key));
+        lock(&self.evictable).retain(|key, _| is_hosted(*key));
         lock(&self.problems).retain(|subject, _| match subject {
             Subject::Cluster => true,
             Subject::Upkeep(key) | Subject::Reads(key) | Subject::Loss(key) => is_hosted(*key),
@@ -207,7 +217,7 @@ impl Replicas {
         let (outage, others): (Vec<_>, Vec<_>) = problems.iter().partition(|(_, it)| is_outage(&it.error));
         let names: Vec<String> = outage.iter().take(OUTAGE_NAMES).map(|(subject, _)| describe(node, **subject)).collect();
         let more = if outage.len() > names.len() { format!(" and {} more partitions", outage.len() - names.len()) } else { String::new() };
-        let first = outage.first().map(|(_, it)| format!("{}{more}: {}", names.join(", "), it.error));
+        let first = outage.first().map(|(_, it)| format!("{}; this affects {}{more}", it.error, names.join(", ")));
         report.problem_count = (others.len() + usize::from(first.is_some())) as u64;
         let others = others.into_iter().map(|(subject, it)| format!("{}: {}", describe(node, *subject), it.error));
         report.problems = first.into_iter().chain(others).take(PROBLEMS_NAMED).collect();
@@ -215,6 +225,7 @@ impl Replicas {
         let pending = lock(&tier.status.pending).clone();
         let delay_ms = |since: &Monotonic| u64::try_from(now.0.saturating_sub(since.0).as_millis()).unwrap_or(u64::MAX);
         report.upload_delay_ms = pending.values().map(delay_ms).max().unwrap_or(0);
+        report.eviction_delay_ms = Some(lock(&tier.status.evictable).values().map(|(_, since)| delay_ms(since)).max().unwrap_or(0));
         let role = image.store_role();
         (report.is_rehearsal, report.is_restore_unfinished) = (role.is_rehearsal, role.is_restore_unfinished);
         report.lacks_owner_epochs = tier.ownership.is_unstamped();
@@ -235,6 +246,7 @@ impl Replicas {
                 }
                 let manifest = tier.known_manifest(partition.key());
                 let bytes = manifest.as_ref().map(|manifest| manifest.bytes());
+                report.unread += u64::from(is_uploaded && bytes.is_none());
                 let is_restoring = partition.awaits_store();
                 // A log that is being restarted in the tier is out of service, and its ends are unknown.
                 let Ok(ends) = partition.look(|log, _| (log.end().get(), log.size())) else { continue };

@@ -148,7 +148,7 @@ fn text(broker: &Broker, census: &Census, (groups, lags): (Groups, &Lags), limit
     broker.node.cluster.controller.report(metrics);
     cluster::look(&broker.node, &image);
     links::look(broker);
-    tier::look(&broker.replicas);
+    tier::look(&broker.replicas, limits);
     let mut directories = Directories::new(&broker.replicas);
     let topics_left_out = topics::look(&broker.maintenance, limits, &mut directories);
     directories.tell(&broker.replicas);

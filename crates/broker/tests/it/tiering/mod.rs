@@ -2,6 +2,7 @@
 
 mod costs;
 mod failures;
+mod history;
 mod ownership;
 mod reading;
 mod restore;

@@ -172,7 +172,7 @@ impl Copying<'_> {
         new.retain(|name, _| !is_copied_option(name));
         for (name, mut value) in effective(options) {
             if name == "cleanup.policy" && value.contains("compact") && milena_config::tiering::is_enabled(&new) {
-                let reason = "a tiered topic cannot be compacted; delete the topic here, and the link copies it again";
+                let reason = "a tiered topic cannot be compacted; save the records that only this copy has, delete the topic here, and the link copies it again";
                 self.notice(LinkNoticeKind::Option, source, format!("{name} is not copied: {reason}"));
                 "delete".clone_into(&mut value);
             }

@@ -1,6 +1,6 @@
 //! `milena topics recover`: shows or copies the removed records of a topic.
 
-use milena_admin::removed::recover::copy_partition;
+use milena_admin::removed::recover::{Target, copy_partition};
 use milena_admin::removed::{self, Holdings};
 use milena_client::admin::{Admin, ConfigResource, NewTopic, OffsetSpec, TopicDescription};
 use milena_client::{Producer, ProducerConfig, TopicPartition};
@@ -78,17 +78,27 @@ async fn copy(
     let producer = Producer::new(settings.configure_quietly::<ProducerConfig>(context.mode)?.0).map_err(setup)?;
     // If the user may not read the options, missing offsets are reported instead of being put down to compaction.
     let options = admin.describe_configs(&[ConfigResource::topic(&topic.name)]).await?.into_values().flatten().flatten();
-    let is_compacted = options.filter(|option| option.name == "cleanup.policy").filter_map(|it| it.value).any(|it| it.contains("compact"));
+    let options: Vec<_> = options.collect();
+    let value =
+        |name: &str| options.iter().find(|option| option.name == name).and_then(|option| option.value.as_deref()).unwrap_or_default();
+    let is_compacted = value("cleanup.policy").contains("compact");
+    let copies = Target { name: new_name, is_tiered: value("remote.storage.enable") == "true" };
+    if copies.is_tiered {
+        context.note(format!(
+            "{new_name} is tiered like {}. If a disk has no room, the copy waits up to ten minutes for uploads.",
+            topic.name
+        ));
+    }
     if is_compacted {
         context.note(format!("{} is compacted. Removed records that compaction has replaced meanwhile are not recovered.", topic.name));
     }
-    for created in admin.try_create_topics(&[target(topic, new_name)]).await?.into_map().into_values() {
+    for created in admin.try_create_topics(&[target(topic, copies)]).await?.into_map().into_values() {
         created?;
     }
     let (mut records, mut problems) = (0, Vec::new());
     for partition in &topic.partitions {
         let index = partition.index;
-        let copied = copy_partition((admin, &producer), (topic, partition), (holdings, is_compacted), new_name).await;
+        let copied = copy_partition((admin, &producer), (topic, partition), (holdings, is_compacted), copies).await;
         match copied {
             Ok(recovered) if recovered.undecided > 0 => {
                 records += recovered.records;
@@ -107,7 +117,7 @@ async fn copy(
 }
 
 /// No default of the cluster may delete, compact or restamp the recovered records.
-fn target(topic: &TopicDescription, name: &str) -> NewTopic {
+fn target(topic: &TopicDescription, Target { name, is_tiered }: Target<'_>) -> NewTopic {
     let replicas = topic.partitions.first().map_or(1, |partition| partition.replicas.len());
     let options = [
         ("cleanup.policy", "delete"),
@@ -120,5 +130,7 @@ fn target(topic: &TopicDescription, name: &str) -> NewTopic {
     ];
     let new = NewTopic::new(name).partitions(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
     let new = new.replication_factor(i16::try_from(replicas).unwrap_or(i16::MAX));
-    options.into_iter().fold(new, |new, (name, value)| new.config(name, value))
+    // A history in the object store normally exceeds the disks.
+    let tiering = [("remote.storage.enable", "true"), ("local.retention.ms", "1000"), ("segment.bytes", "67108864")];
+    options.into_iter().chain(tiering.into_iter().filter(|_| is_tiered)).fold(new, |new, (name, value)| new.config(name, value))
 }

@@ -141,7 +141,10 @@ pub(super) async fn sample(target: &Settings, link: &LinkStatus, given: Option<&
     let mut items: Vec<&Item> = report.items.iter().filter(counts).collect();
     items.sort_by_key(|item| item.verdict);
     let finding = |item: &&Item| match item.verdict == Verdict::Different && !link.is_finished() {
-        true => Finding::new(FindingKind::Stopped, format!("{}; delete the topic here to copy it again", describe(item))),
+        true => Finding::new(
+            FindingKind::Stopped,
+            format!("{}; save the records that only this copy has, and delete the topic here to copy it again", describe(item)),
+        ),
         false => Finding::new(FindingKind::Note, describe(item)),
     };
     let more = (items.len() > ITEMS_LISTED_MAX).then(|| Finding::new(FindingKind::Note, "`milena link verify` lists more"));

@@ -447,6 +447,8 @@ fn a_name_that_no_longer_resolves_bars_the_restart_of_both_nodes() {
     assert_eq!([1, 2, 3].map(|id| obstacles(&view, id)), [1, 0, 1]);
     assert_eq!(security_obstacle(&view.nodes[&1]), None, "--allow-security-change does not accept it");
     kill(&mut view, 3);
+    broker(&mut view, 3).is_fenced = true;
+    voter(&mut view, 3).is_silent = true;
     assert!(obstacles(&view, 1) == 0 && assess(&view).findings.iter().all(|it| it.code != "name_unresolved"));
 }
 

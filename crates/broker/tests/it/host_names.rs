@@ -142,13 +142,14 @@ fn a_restarted_node_joins_although_every_lookup_outlasts_its_request() {
 }
 
 #[test]
-fn the_status_is_healthy_without_the_name_servers() {
+fn the_status_only_warns_without_the_name_servers() {
     for fault in LOOKUP_FAULTS {
         simulate(4, async move {
             let cluster = start().await;
             inject(&cluster, fault);
             for source in 1..=3 {
-                assert_eq!(findings(&cluster, source).await, [], "{fault:?}");
+                let findings = findings(&cluster, source).await;
+                assert!(findings.iter().all(|finding| finding.code == "name_unresolved"), "{fault:?}: {findings:?}");
             }
         });
     }

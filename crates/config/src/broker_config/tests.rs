@@ -137,7 +137,7 @@ fn every_fault_is_reported_at_once() {
     assert_eq!(
         found,
         [
-            "durability=paper: must be one of page-cache, power-safe",
+            "durability=paper: must be one of majority, page-cache, power-safe",
             "num.partitions=0: must be at least 1",
             "log.retention.hours=0: must be at least 1, or -1 for no limit",
             "listeners: `x` is not a valid host:port",

@@ -323,14 +323,14 @@ mod tests {
         let update = |name: &str, level| FeatureUpdate { name: name.to_owned(), level, direction: FeatureDirection::Upgrade };
         let updates = vec![update(METADATA, METADATA_VERSION), update("nosuch", 1)];
         let ask = UpdateFeatures { updates, validate_only: false, controller: BrokerId(1), kraft_level: 0 };
-        let decision = crate::metadata::brokers::tests::step(&mut metadata, crate::metadata::Request::UpdateFeatures(ask));
+        let decision = crate::metadata::brokers::tests::step(&mut metadata, crate::metadata::Request::UpdateFeatures(ask.clone()));
         let Reply::UpdateFeatures(Err(refused)) = &decision.replies[0].1 else { panic!("{decision:?}") };
         assert!(decision.records.is_empty());
-        let words = "cannot set nosuch to level 1: the feature is unknown to controller 1";
+        let words = "Invalid update version 1 for feature nosuch. Local controller 1 does not support this feature.";
         assert!(refused.to_string().ends_with(words), "{refused}");
         for (direction, words) in [(FeatureDirection::SafeDowngrade, "could lose"), (FeatureDirection::UnsafeDowngrade, "unsafe")] {
             let update = FeatureUpdate { name: METADATA.to_owned(), level: 29, direction };
-            let refused = check_update(metadata.image(), &update, BrokerId(1)).expect_err("no way back").to_string();
+            let refused = check_update(metadata.image(), &update, &ask).expect_err("no way back").to_string();
             assert!(refused.contains(words), "{refused}");
         }
     }

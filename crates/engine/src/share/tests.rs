@@ -184,8 +184,18 @@ fn repeated_deliveries_are_halved_and_the_last_is_alone() {
 }
 
 #[test]
-fn a_last_attempt_is_alone_on_its_member_and_is_not_starved() {
+fn a_limit_of_two_returns_a_released_batch_whole_outside_a_work_queue() {
     let mut world = World::new(&[("share.delivery.count.limit", "2")]);
+    world.produce(plain(2));
+    assert_eq!(world.fetch("a", 9).len(), 2);
+    world.acknowledge("a", (0, 1), Verdict::Release).unwrap();
+    world.write();
+    assert_eq!(world.fetch("a", 9), [(0, 2), (1, 2)]);
+}
+
+#[test]
+fn a_last_attempt_is_alone_on_its_member_and_is_not_starved() {
+    let mut world = World::new(&[("share.delivery.count.limit", "2"), WORK_QUEUE]);
     world.produce(plain(2));
     world.produce(plain(3));
     assert_eq!(world.fetch("a", 3).len(), 3);

@@ -98,11 +98,6 @@ mod tests {
             assert!(stream.nodelay().unwrap());
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[tokio::test]
     async fn keepalive_begins_after_a_minute_unless_the_socket_has_a_shorter_time() {

@@ -234,11 +234,8 @@ async fn list_page(
 fn describe(error: &Error) -> String {
     let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
     let root = causes.last().map(ToString::to_string).unwrap_or_default();
-    let text = match error {
-        Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-            format!("the store refuses the key, or the key lacks a permission: {root}")
-        }
-        _ => root,
-    };
+    // For a listing, the library has the status only in its text.
+    let is_refused = matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. }) || root.contains("403 Forbidden");
+    let text = if is_refused { format!("the store refuses the key, or the key lacks a permission: {root}") } else { root };
     text.chars().map(|it| if it.is_control() { ' ' } else { it }).take(300).collect()
 }

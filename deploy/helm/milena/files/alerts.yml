@@ -41,6 +41,10 @@ groups:
         expr: max by (group, topic) (max_over_time(milena_share_partition_due_seconds[1m])) > 600
         for: 5m
         annotations: {summary: "a job of share group {{ $labels.group }} in {{ $labels.topic }} has been due for {{ $value }} s"}
+      - alert: MilenaQueueGaveUp
+        # The second term covers a counter that is above 0 at its first scrape.
+        expr: sum by (group, topic) (increase(milena_share_partition_given_up_records_total[10m]) > 0 or (milena_share_partition_given_up_records_total > 0 unless milena_share_partition_given_up_records_total offset 10m))
+        annotations: {summary: "share group {{ $labels.group }} has given up jobs of {{ $labels.topic }}"}
       - alert: MilenaGroupMissedRecords
         # One offset may be only the marker of a transaction that the group has read.
         expr: milena_group_missed_records{group!~"dead-letters[.].*:.*"} > 1
@@ -140,7 +144,7 @@ groups:
         for: 30s
         annotations: {summary: "{{ $labels.job }}: link {{ $labels.link }} is over a minute behind, cannot tell, or has had findings for ten minutes"}
       - alert: MilenaTierFailing
-        expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900
+        expr: milena_tier_problems > 0 or milena_tier_upload_delay_seconds > 900 or milena_tier_eviction_delay_seconds > 900
         for: 10m
         annotations: {summary: "{{ $labels.instance }}: the object store fails, or uploads are behind"}
       - alert: MilenaRecoveryPointOld

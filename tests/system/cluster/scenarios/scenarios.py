@@ -34,6 +34,7 @@ from scenarios import (
     rotation,
     store_route,
     sweeps,
+    tiered_history,
     tiering,
     transactions,
     volume_scenarios,
@@ -235,7 +236,7 @@ PARTS: dict[str, Scenarios] = {
     "faults": FAULT_SCENARIOS,
     "operations": operations.SCENARIOS | restarts.SCENARIOS | releases.SCENARIOS | access.SCENARIOS | sweeps.SCENARIOS | quiet.SCENARIOS,
     "monitoring": alerts.SCENARIOS | diagnosis.SCENARIOS | lag.SCENARIOS | queues.SCENARIOS | work_queues.SCENARIOS,
-    "storage": tiering.SCENARIOS | store_route.SCENARIOS | restoring.SCENARIOS | held.SCENARIOS,
+    "storage": tiering.SCENARIOS | tiered_history.SCENARIOS | store_route.SCENARIOS | restoring.SCENARIOS | held.SCENARIOS,
     "load": balancing.SCENARIOS | overload.SCENARIOS | volume_scenarios.SCENARIOS,
 }
 SCENARIOS: Scenarios = {name: scenario for part in PARTS.values() for name, scenario in part.items()}

@@ -187,7 +187,7 @@ async fn unacceptable_credentials_fail_alone() {
         upsertion("", 4096),
         upsertion("a", 4095),
         ScramCredentialUpsertion { iterations: 16_385, ..upsertion("b", 4096) },
-        ScramCredentialUpsertion { salted_password: vec![1].into(), ..upsertion("c", 4096) },
+        ScramCredentialUpsertion { salt: Vec::new().into(), ..upsertion("c", 4096) },
         ScramCredentialUpsertion { mechanism: 3, ..upsertion("d", 4096) },
         upsertion("e", 4096),
         upsertion("e", 4096),

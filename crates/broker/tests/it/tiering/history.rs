@@ -71,7 +71,8 @@ fn a_replay_reads_ahead_across_small_segments() {
         let began = cluster.os().clock.monotonic();
         assert_serves(&cluster, 0..70).await;
         let took = cluster.os().clock.monotonic() - began;
-        assert!(took < segments * Duration::from_millis(80), "{segments} segments took {took:?}");
+        // One request after another would take 150 ms for each segment.
+        assert!(took < segments * Duration::from_millis(110), "{segments} segments took {took:?}");
     });
 }
 

@@ -23,7 +23,7 @@ def count(site: Site, topic: str, region: Region) -> int:
 def from_redpanda(site: Site) -> None:
     source, target = Redpanda(site), Region(site, "target", 1, options=EAGER_RETENTION)
     source.create("orders", {"write.caching": "true", "compression.type": "zstd", "segment.ms": "-1"})
-    source.create("readings")
+    source.create("readings", {"redpanda.storage.mode": "tiered"})
     source.create("customers", {"cleanup.policy": "compact"})
     source.create("_redpanda.transform_logs")
     source.write("orders", {"value": "1"})

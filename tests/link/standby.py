@@ -1,4 +1,4 @@
-"""What a secured standby reports about users, ACLs and its link's certificate."""
+"""What a secured standby reports about users, ACLs and its link's certificate, and any standby about its groups."""
 import re
 import time
 import urllib.request
@@ -24,7 +24,6 @@ def standby_access(site: Site) -> None:
 
     site.tool("topics", "create", "orders", *primary.at)
     primary.add_user("reports")
-    standby.add_user("operator")
     matching_nobody = ("User:app --topic orders*", "User:shop-* --topic orders", "User:app --topic a --allow-host db")
     for acl in ("User:reports --topic orders", *matching_nobody):
         site.tool("acls", "--add", "--operation", "Read", "--allow-principal", *acl.split(), *primary.at)
@@ -46,9 +45,11 @@ def standby_access(site: Site) -> None:
     file = properties(site.directory / "changed.properties", security.client_options("link", "changed"))
     assert "refused" not in link("update", "dr", "--source-config", file)
 
+    standby.add_user("operator")
     site.tool("user", "delete", "reports", *primary.at)
+    site.tool("acls", "--remove", "--force", "--operation", "Read", "--allow-principal", "User:reports", "--topic", "orders", *primary.at)
     read_settings_again()
-    surplus = 'users that have a password only here: "reports";'
+    surplus = 'users have a password only here: "operator", "reports";'
     until("the surplus user", lambda: surplus in link("status", "dr", succeeds=None))
     site.caught_up(standby.cluster.bootstrap, "dr")
     for command in ("status dr", "promote dr --dry-run", "failover dr --dry-run"):
@@ -59,3 +60,35 @@ def standby_access(site: Site) -> None:
     until("the remedy", lambda: "delete the topic here" in link("status", "dr", succeeds=None))
     primary.kill()
     assert surplus in link("failover", "dr") and surplus in link("status", "dr")
+
+
+def standby_groups(site: Site) -> None:
+    primary, standby = Region(site, "primary", 1), Region(site, "standby", 3)
+
+    def link(command: str) -> str:
+        return site.tool("link", *command.split(), *standby.at)
+
+    def is_copied() -> bool:
+        status = site.caught_up(standby.cluster.bootstrap, "dr")
+        return status["groups"] == 2 and not status["findings"] and not status["held_groups"]
+
+    def read(region: Region, group: str, count: int) -> list[str]:
+        return site.tool("consume", "orders", "--group", group, "--from-beginning", "-n", str(count), *region.at).split()
+
+    site.tool("topics", "create", "orders", *primary.at)
+    site.tool("produce", "orders", *primary.at, text="a\nb\nc\n")
+    for group in ("nightly", "repaired"):
+        read(primary, group, 1)
+    link(f"create dr --source-bootstrap-server {primary.wan.bootstrap}")
+    until("the groups", is_copied)
+    for group in ("nightly", "repaired"):
+        read(standby, group, 2)
+    link("update dr --throttle 0")
+    until("both groups", lambda: 'further here than in the source: "nightly", "repaired";' in link("status dr"))
+    site.tool("consumer-groups", "--delete-offsets", "--group", "repaired", "--topic", "orders", *standby.at)
+    note = 'further here than in the source: "nightly";'
+    until("the remedy", lambda: note in link("status dr"))
+    assert link("failover dr --dry-run").count(note) == 1
+    primary.kill()
+    assert note in link("failover dr") and note in link("status dr")
+    assert read(standby, "repaired", 1) == ["b"]

@@ -73,6 +73,7 @@ const REDPANDA: &[Row] = &[
     ("initial.retention.*", Stays, FROM_REDPANDA),
     ("redpanda.leaders.preference", Stays, FROM_REDPANDA),
     ("redpanda.remote.*", Stays, FROM_REDPANDA),
+    ("redpanda.storage.mode", Stays, FROM_REDPANDA),
     ("retention.local.target.*", Stays, FROM_REDPANDA),
     ("segment.ms", Translates(Some("-1"), UNLIMITED), FROM_REDPANDA),
     ("write.caching", Stays, FROM_REDPANDA),

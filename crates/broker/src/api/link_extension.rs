@@ -137,7 +137,7 @@ async fn compare_group(context: &Context<'_>, copy: &GroupCopy) -> Result<Import
         let mut theirs = copy.offsets.iter().filter_map(|offset| to_commit(&image, offset));
         theirs.any(|theirs| own_offset(machine, &group, &theirs).is_some_and(|own| own < theirs.offset))
     };
-    Ok(Imported::Moved { is_behind: context.broker.coordinator.shard(context.node, &copy.group)?.read(is_behind).await? })
+    Ok(Imported::Moved { is_behind: context.broker.coordinator.shard(context.node, &copy.group)?.read(is_behind).await?, is_ahead: false })
 }
 
 async fn forget_group(context: &Context<'_>, copy: &GroupCopy) -> Result<Imported, Refusal> {
@@ -178,13 +178,14 @@ async fn copy_offsets(context: &Context<'_>, request: &NodeRequest, copy: &Group
     // An earlier attempt at the migration leaves groups without members and offsets, which have not moved here.
     if was_joined && !delete_if_unused(context, &copy.group).await? {
         let (mut unused, mut is_behind) = (Vec::new(), false);
+        let mut is_ahead = false;
         let read = |machine: &GroupShard| wanted.iter().map(|it| machine.is_reading(&group, &it.topic)).collect::<Vec<bool>>();
         let is_reading = shard.read(read).await?;
         for (((wanted, own), copy), is_reading) in wanted.into_iter().zip(own).zip(copies).zip(is_reading) {
             let own = own.map(|own| own.offset);
             match import_into_joined(own.map(Offset::get), copy.previous, copy.offset, copy.goes_on_in_source, is_reading) {
                 Import::Write => unused.push((wanted, own)),
-                Import::Keep => {}
+                Import::Keep => is_ahead |= own > Some(wanted.offset),
                 Import::Conflict => is_behind = true,
             }
         }
@@ -194,7 +195,7 @@ async fn copy_offsets(context: &Context<'_>, request: &NodeRequest, copy: &Group
             let import = |waiter| Request::ImportOffsets(commit(waiter, &group, partitions), expected);
             committed(shard.ask(context.replicas, import).await?)?;
         }
-        return Ok(Imported::Moved { is_behind });
+        return Ok(Imported::Moved { is_behind, is_ahead });
     }
     // Committing again before half of the retention has passed keeps the offsets of a long link from expiring.
     let renew_before = context.now().wall.get() - i64::try_from(context.node.config.groups.offsets.retention.as_millis() / 2).unwrap_or(0);
@@ -252,7 +253,7 @@ async fn copy_share_group(context: &Context<'_>, copy: &GroupCopy) -> Result<Imp
         starts.insert((topic, index), Offset(offset.offset));
     }
     let work = match share_groups::ask(context, &group, ShareOperation::BeginReset(topics)).await {
-        Err(refusal) if refusal.error == ErrorCode::NonEmptyGroup => return Ok(Imported::Moved { is_behind: true }),
+        Err(refusal) if refusal.error == ErrorCode::NonEmptyGroup => return Ok(Imported::Moved { is_behind: true, is_ahead: false }),
         reply => reply?.work,
     };
     let failures = share_groups::perform(context, &group, work, &starts).await?;

@@ -213,7 +213,7 @@ impl Driver {
         if !link.state.is_finished() {
             findings.extend(self.check_integrity(link, &survey, has_current_options).await);
             findings.extend(self.unselected_copies(link));
-            findings.extend(self.surplus_users());
+            findings.extend(self.standby_notes().into_iter().map(|note| Finding::new(FindingKind::Note, note)));
             findings.extend(self.topic_findings.values().flatten().chain(&self.access_findings).cloned());
             self.memory.exchange_findings(&mut findings, view.is_ok());
             if let Ok(view) = &view {

@@ -67,7 +67,7 @@ impl Driver {
         let mut notes = Vec::new();
         for (group, result) in self.nodes.import(link, (OFFSETS_TOPIC, copies), Action::CompareGroups).await {
             is_complete &= !matches!(result, Imported::Failed(_));
-            if result == (Imported::Moved { is_behind: true }) {
+            if matches!(result, Imported::Moved { is_behind: true, .. }) {
                 notes.push(format!(
                     "group {group:?} is further in the source, so it repeats records here; `milena link verify` shows its offsets"
                 ));

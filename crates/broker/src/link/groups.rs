@@ -108,6 +108,7 @@ impl Driver {
         let listed: BTreeSet<String> = groups.iter().map(|group| group.listed.group_id.clone()).collect_by_insert();
         if plan.findings.is_empty() {
             self.groups.copied.retain(|group, _| listed.contains(group));
+            self.memory.groups_ahead.retain(|group| listed.contains(group));
             Box::pin(self.forget_deleted_groups(link, &listed, wanted)).await;
         } else {
             plan.held.extend(held_before.difference(&listed).cloned());
@@ -199,13 +200,15 @@ impl Driver {
         for (group, result) in self.nodes.import(link, (OFFSETS_TOPIC, copies.clone()), Action::CopyGroups).await {
             if let Some(mut sent) = copies.remove(&group).filter(|_| !matches!(result, Imported::Failed(_))) {
                 // A conflict is remembered until the group's own offset is deleted.
-                let has_conflict = result == Imported::Moved { is_behind: true };
+                let has_conflict = matches!(result, Imported::Moved { is_behind: true, .. });
                 sent.offsets.iter_mut().for_each(|offset| offset.goes_on_in_source &= has_conflict);
                 self.groups.sent.insert(group.clone(), sent.offsets);
+                self.memory.groups_ahead.remove(&group);
             }
             match result {
                 Imported::Copied => self.groups.copied.extend(plan.copies.remove_entry(&group)),
-                Imported::Moved { is_behind } => {
+                Imported::Moved { is_behind, is_ahead } => {
+                    self.memory.groups_ahead.extend((is_ahead && !is_behind).then(|| group.clone()));
                     plan.held.remove(&group);
                     let is_active = self.groups.active.remove(&group);
                     let message = format!(

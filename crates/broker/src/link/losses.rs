@@ -16,6 +16,8 @@ use super::survey::Survey;
 
 /// The report of a round that ended longer ago than this is no longer exact.
 pub(super) const STALE_AFTER: Duration = Duration::from_secs(5);
+/// A stored report shortens a long line.
+const NAMES_PER_NOTE: usize = 8;
 
 /// What a round without the source cannot find again.
 #[derive(Debug, Default)]
@@ -25,8 +27,10 @@ pub(super) struct Memory {
     pub(super) groups: Option<Check>,
     pub(super) acls: Option<Check>,
     pub(super) users: Option<Check>,
-    /// The users that the source's ACLs name, and that have no SCRAM password there.
-    pub(super) users_without_password: BTreeSet<String>,
+    /// The users that have a SCRAM password in the source, once it has listed them.
+    pub(super) source_users: Option<BTreeSet<String>>,
+    /// The groups that have committed a higher offset here than in the source.
+    pub(super) groups_ahead: BTreeSet<String>,
     /// The findings that need an operator, without the stops, which each partition's history has.
     findings: BTreeSet<(FindingKind, String)>,
     /// The report of this driver's failover, in case the controller could not store it.
@@ -76,6 +80,19 @@ impl Driver {
         }
     }
 
+    /// Names what is normal during a migration, but a fault in a standby. The link cannot tell which of the two it serves.
+    pub(super) fn standby_notes(&self) -> Vec<String> {
+        let users = name_lists(&self.surplus_users())
+            .map(|names| format!("these users have a password only here: {names}; if the source has deleted one, delete it here too"));
+        let groups = name_lists(&self.memory.groups_ahead).map(|names| {
+            format!(
+                "these groups have read further here than in the source: {names}; one that has not moved here will skip records, so stop \
+                 it here and run `milena consumer-groups --delete-offsets` for its topics"
+            )
+        });
+        users.chain(groups).collect()
+    }
+
     pub(super) fn failover_report(&self, link: &Link) -> Option<Losses> {
         self.memory.failover.clone().or_else(|| serde_json::from_str(&self.node.image().link_report(&link.name)).ok())
     }
@@ -104,7 +121,7 @@ impl Driver {
         }
         losses.open_transactions = open_transactions(survey);
         losses.problems = findings.iter().filter(|finding| is_problem(finding)).map(|finding| finding.message.clone()).collect();
-        losses.problems.extend(self.surplus_users().map(|note| note.message));
+        losses.problems.extend(self.standby_notes());
         losses.groups = currency(self.memory.groups, now);
         losses.acls = if link.spec.copies_acls { currency(self.memory.acls, now) } else { Currency::NotCopied };
         losses.users = currency(self.memory.users, now);
@@ -115,6 +132,11 @@ impl Driver {
         };
         losses
     }
+}
+
+fn name_lists(names: &BTreeSet<String>) -> impl Iterator<Item = String> + use<> {
+    let quoted: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
+    Vec::from_iter(quoted.chunks(NAMES_PER_NOTE).map(|chunk| chunk.join(", "))).into_iter()
 }
 
 fn is_problem(finding: &Finding) -> bool {

@@ -102,6 +102,9 @@ pub(crate) enum Imported {
     /// than in the source, or differs from one that the source has received since.
     Moved {
         is_behind: bool,
+        /// It keeps an offset that is higher than the source's. Releases before 0.11.0 do not report that.
+        #[serde(default)]
+        is_ahead: bool,
     },
     Failed(Problem),
 }

@@ -238,7 +238,7 @@ impl Driver {
         }
         let options = self.read_group_options(link).await;
         access.group_options = options.map_err(|error| note(FindingKind::Options, "the options of groups", error)).unwrap_or_default();
-        let users = self.compare_users(access.acls.as_deref()).await;
+        let users = self.compare_users().await;
         let users = users.map_err(|error| note(FindingKind::Users, "the SCRAM users", error)).unwrap_or_default();
         findings.extend(users);
         if !self.has_authorizer && access.acls.iter().flatten().any(|acl| !self.node.image().is_link_fence(acl)) {

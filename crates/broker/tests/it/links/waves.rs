@@ -105,7 +105,8 @@ fn a_group_that_was_rehearsed_here_and_goes_on_in_the_source_is_an_obstacle() {
         pair.until("the group", |link| link.groups == 1).await;
         commit(target, heartbeat(target, 0).await.1, 3).await;
         heartbeat(target, -1).await;
-        pair.until("an early move", is_caught_up).await;
+        let link = pair.until("an early move", |link| has_finding(link, FindingKind::Note, "further here than in the source: \"g\"")).await;
+        assert_eq!(link.findings.len(), 1, "{link:?}");
 
         commit(source, -1, 1).await;
         crate::pause(Duration::from_secs(40)).await;

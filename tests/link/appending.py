@@ -2,6 +2,7 @@
 import json
 import random
 import re
+import subprocess
 import time
 
 from clusters import Site, until
@@ -76,6 +77,58 @@ def equal_records(site: Site) -> None:
     for topic, earlier in lost.items():
         assert pair.new_values(primary, topic) == earlier + pair.new_values(standby, topic), topic
     assert site.tool("consume", "payments", "--group", "billing", "--to-end", *committed, *primary.at).split() == lost["payments"]
+
+
+def source_only(site: Site) -> None:
+    pair = Pair(site, "busy", "quiet", "idle")
+    primary, standby = pair.primary, pair.standby
+
+    def read(region: Region, topic: str, group: str, *bound: str) -> list[str]:
+        flags = ["--group", group, "--from-beginning", "--isolation-level", "read_committed", *(bound or ["--to-end"])]
+        return site.tool("consume", topic, *flags, *region.at).split()
+
+    def saved(preview: str) -> dict[str, list[str]]:
+        files = {}
+        for command, topic, file in re.findall(r"^  milena (consume (\S+) .* >>? (.*))$", preview, re.MULTILINE):
+            subprocess.run(f"{site.milena} {command}", shell=True, check=True, cwd=site.directory, timeout=120)
+            files[topic] = [json.loads(line)["value"] for line in (site.directory / file).read_text().splitlines()]
+        return files
+
+    def readers(preview: str) -> list[str]:
+        return [" ".join(line.split()) for line in re.findall(r"^\w+-0 .*$", preview, re.MULTILINE)]
+
+    lost = ["lost-0", "lost-1"]
+    for topic in ("busy", "quiet"):
+        pair.transact(primary, topic, [lost])
+    pair.write(standby, "busy", "new")
+    for topic in ("busy", "quiet", "idle"):
+        read(standby, topic, "current")
+    read(standby, "busy", "lagging", "-n", "3")
+    read(standby, "quiet", "done")
+    read(primary, "quiet", "done")
+    preview = pair.append(succeeds=False)
+    assert saved(preview) == {"busy": lost, "quiet": lost}
+    assert readers(preview) == ["busy-0 current 0 0 2", "busy-0 lagging 0 2 0", "quiet-0 current 0 2 0", "quiet-0 done 2 0 0"], preview
+    assert "only in busy-0." in preview and f"--bootstrap-server {standby.cluster.bootstrap} < FILE" in preview, preview
+    result = pair.append("--accept-loss", "--execute")
+    assert "further in the source" not in result and "promotion" not in result, result
+    assert read(primary, "busy", "lagging") == ["before-3", "before-4", *lost, "new"] and read(primary, "quiet", "current") == lost
+
+    # The clients are back on the primary, but a forgotten application still uses the standby.
+    for topic in ("busy", "idle"):
+        pair.write(primary, topic, "back")
+        pair.write(standby, topic, "late")
+        read(standby, topic, "current")
+    preview = pair.append(succeeds=False)
+    assert saved(preview) == {"busy": ["back"], "idle": ["back"]} and "No group skips them" in preview, preview
+    for _ in range(2):
+        pair.append("--accept-loss", "--execute")
+    assert read(primary, "busy", "current") == read(primary, "idle", "current") == ["back", "late"]
+
+    site.tool("topics", "create", "state", "--config", "cleanup.policy=compact", *standby.at)
+    pair.append("--execute")
+    site.tool("produce", "state", "-K", ":", *primary.at, text="key:value\n")
+    assert "unless an appended record replaces it: state" in pair.append(succeeds=False)
 
 
 def unstored_runs(site: Site) -> None:

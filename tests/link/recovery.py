@@ -112,11 +112,12 @@ def values_of(load: Load, events: Records) -> set[str]:
 def save_lost_records(site: Site, preview: str, lost: list[Write]) -> None:
     """Runs the commands that the preview prints."""
     saved = set()
-    for command, file in re.findall(r"^  (milena consume .*) > (.*)$", preview, re.MULTILINE):
-        subprocess.run(f"{site.milena} {command.removeprefix('milena ')} > {file}", shell=True, check=True, cwd=site.directory, timeout=120)
+    for command, file in re.findall(r"^  milena (consume .* >>? (.*))$", preview, re.MULTILINE):
+        subprocess.run(f"{site.milena} {command}", shell=True, check=True, cwd=site.directory, timeout=120)
         saved |= {(row["topic"], row["value"]) for row in map(json.loads, (site.directory / file).read_text().splitlines())}
     unsaved = [write for write in lost if (write.topic, write.value) not in saved and write.topic != "profiles"]
-    assert "consume _schemas" not in preview and "--partition PARTITION" in preview, preview
+    assert "consume _schemas" not in preview, preview
+    assert f"--input json {ON_STANDBY} < FILE" in preview or "No group skips them" in preview, preview
     assert not unsaved, f"the commands did not save {unsaved[:3]}:\n{preview}"
 
 
@@ -208,7 +209,11 @@ def disaster(site: Site, way: str, *, tiered: bool, secured: bool = False) -> No
     assert ("topics undelete" in preview) == (way == "link"), preview
     until("the old primary's registry", lambda: primary.has_schema(lost_id, "id", "lost"))
     site.tool(*page.words("schemas import --from http://primary:8081 --registry http://standby:8081 --id 42")[:-1], str(lost_id))
-    page.run(f"{reverse} --accept-loss --execute")
+    if way == "link":
+        page.run(f"{reverse} --accept-loss --execute")
+    else:
+        assert "add --accept-loss" in page.run(f"{reverse} --execute", succeeds=False)
+        page.run(f"{reverse} --execute", "--accept-loss")
 
     if way == "link":
         site.caught_up(primary.cluster.bootstrap, "dr")

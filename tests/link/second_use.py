@@ -213,7 +213,8 @@ def way_back_twice(site: Site) -> None:
 
     # Of two runs at once, none succeeds with a record twice.
     site.tool("produce", "orders", *new, text="".join(f"{number:0200}\n" for number in range(3000)))
-    runs = [subprocess.Popen([site.milena, *reverse], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) for _ in range(2)]
+    command = [str(site.milena), *reverse, "--accept-loss"]
+    runs = [subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) for _ in range(2)]
     errors = [run.communicate(timeout=120)[1] for run in runs]
     appended = site.tool("consume", "orders", "--to-end", *old).split()
     repeated = len(appended) - len(set(appended))

@@ -202,7 +202,7 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
             let report = verify::compare(&source, &verify::side(&settings)?, &link, depth, context).await?;
             return verify::print(context, &report, depth, &output);
         }
-        Command::Reverse(reverse) => return Box::pin(reverse.run(connection.settings(context, &[])?, context)).await,
+        Command::Reverse(reverse) => return Box::pin(reverse.run(&connection, context)).await,
         Command::Pause { name } => LinkRequest::Pause { name },
         Command::Resume { name } => LinkRequest::Resume { name },
         Command::Delete { name, delete_topics } => {

@@ -24,7 +24,7 @@ use super::source::SourceArguments;
 use super::way_back::{self, WayBack};
 use super::{report, saving, schemas, status_of, verify};
 use crate::arguments::join;
-use crate::connect::Settings;
+use crate::connect::{Connection, Settings};
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected, usage};
 use crate::profile::PROTOCOL;
@@ -63,13 +63,15 @@ pub(super) struct Reverse {
 }
 
 impl Reverse {
-    pub(super) async fn run(self, settings: Settings, context: &mut Context) -> Result<()> {
+    pub(super) async fn run(self, connection: &Connection, context: &mut Context) -> Result<()> {
+        let settings = connection.settings(context, &[])?;
         let admin = settings.clone().admin(context).await?;
         let ended = status_of(&admin, &self.name).await?;
         if !ended.is_finished() {
             return rejected(format!("link {} is {}; promote it or fail over first", ended.name, ended.state));
         }
         let (source_settings, source_flags) = reach_source(self.source, &ended, context)?;
+        let flags = saving::Flags { own: saving::own_flags(connection, context), source: source_flags };
         let source = verify::connect_source(&source_settings).await?;
         check_identity(source.admin(), &ended).await?;
         if self.append || matches!(link::call(source.admin(), &LinkRequest::Status { name: None }).await, Err(LinkError::Unsupported)) {
@@ -77,8 +79,7 @@ impl Reverse {
                 return usage("the command appends the records itself, so it takes no --reverse-bootstrap-server or --reverse-config");
             }
             let starts = self.resume_from.into_iter().collect_by_insert();
-            let way_back =
-                WayBack { ended: &ended, accepts_loss: self.accept_loss, executes: self.execute, starts, source_flags: &source_flags };
+            let way_back = WayBack { ended: &ended, accepts_loss: self.accept_loss, executes: self.execute, starts, flags: &flags };
             return way_back.run(&settings, &source_settings, context).await;
         }
         if !self.resume_from.is_empty() {
@@ -104,7 +105,7 @@ impl Reverse {
             let ends = ends_of(source.admin(), &topics).await?;
             let differs = compare(&source, &verify::side(&settings)?, &ended, &topics, context).await?;
             if differs {
-                advice::print_saving(source.admin(), &source_flags, &ended, &ends, context).await;
+                advice::print_saving(source.admin(), &flags, &ended, &ends, context).await;
                 schemas::print_lost(&ended, &settings, &source_settings, context).await?;
             }
             if differs && !self.accept_loss {
@@ -137,7 +138,7 @@ fn reach_source(arguments: SourceArguments, ended: &LinkStatus, context: &mut Co
     let arguments = arguments.or_saved_profile(ended, context)?;
     let login_flag = arguments.login_flag();
     let settings = verify::source_settings(ended, arguments.for_client(context)?.as_ref())?;
-    let flags = format!("--bootstrap-server {}{login_flag}", saving::shell_word(settings.bootstrap(context.mode)?));
+    let flags = format!(" --bootstrap-server {}{login_flag}", saving::shell_word(settings.bootstrap(context.mode)?));
     Ok((settings, flags))
 }
 

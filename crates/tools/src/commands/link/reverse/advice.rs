@@ -10,13 +10,13 @@ use milena_client::admin::Admin;
 
 use super::filter_of;
 use crate::arguments::join;
-use crate::commands::link::saving;
+use crate::commands::link::saving::{self, Flags};
 use crate::context::Context;
 use crate::time::age;
 
 /// Says how to save what the source has beyond the copies. `ends` are the source's.
-pub(super) async fn print_saving(source: &Admin, source_flags: &str, ended: &LinkStatus, ends: &Offsets, context: &mut Context) {
-    if !saving::print_commands(source_flags, ended, ends, context) {
+pub(super) async fn print_saving(source: &Admin, flags: &Flags, ended: &LinkStatus, ends: &Offsets, context: &mut Context) {
+    if !saving::print_commands(flags, ended, ends, context) {
         return;
     }
     if let Some(held) = deleted::list(source).await.ok().filter(|held| held.period_ms > 0) {

@@ -29,16 +29,15 @@ pub(super) struct Appender {
     config: ProducerConfig,
     /// Only the last has unflushed records.
     producers: Vec<CodecProducer>,
-    tolerates_other_writers: bool,
     unflushed: Vec<Sent>,
     unflushed_bytes: usize,
 }
 
 impl Appender {
-    pub(super) fn new(config: ProducerConfig, tolerates_other_writers: bool) -> Result<Self> {
+    pub(super) fn new(config: ProducerConfig) -> Result<Self> {
         let config = config.set("max.request.size", RECORD_BYTES_MAX)?.set("buffer.memory", RECORD_BYTES_MAX)?.set("linger.ms", "1000")?;
         let config = config.batch_size(2 * BATCH_BYTES).acks(Acks::All).halt_failed_partitions();
-        Ok(Self { config, producers: Vec::new(), tolerates_other_writers, unflushed: Vec::new(), unflushed_bytes: 0 })
+        Ok(Self { config, producers: Vec::new(), unflushed: Vec::new(), unflushed_bytes: 0 })
     }
 
     /// Adds the acknowledged offsets to `tally`. Fails if another producer has written, so that two runs at once repeat at most a batch.
@@ -53,7 +52,7 @@ impl Appender {
         self.unflushed_bytes = 0;
         for sent in self.unflushed.drain(..) {
             let offset = sent.delivery.await?.offset.unwrap_or(tally.source_end);
-            if offset != tally.source_end && !self.tolerates_other_writers {
+            if offset != tally.source_end {
                 return rejected(format!("the last batch may be there twice, because {OTHER_WRITER}"));
             }
             tally.on_acknowledged(sent.own_offset, offset);

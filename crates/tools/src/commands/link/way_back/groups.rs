@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::admin::{Admin, GroupListing};
 use milena_client::{CommittedOffset, ErrorCode, TopicPartition};
 
+use super::tail::Tallies;
 use crate::context::Context;
 use crate::failure::{Result, rejected};
 
@@ -38,9 +39,14 @@ impl Group {
     }
 
     /// Commits the `translated` positions, except where the group is further in the source. It may have stayed there.
-    pub(super) async fn commit(&self, source: &Admin, mut translated: Positions, context: &mut Context) -> Result<()> {
+    pub(super) async fn commit(&self, source: &Admin, mut translated: Positions, copied: &Tallies, context: &mut Context) -> Result<()> {
         let (id, present) = (&self.listed.id, positions(source, &self.listed).await?);
-        if translated.iter().any(|(partition, position)| present.get(partition).is_some_and(|present| present.offset > position.offset)) {
+        // A group that has read only the source's own records beyond its position is where it belongs.
+        let is_further = |(partition, position): (&TopicPartition, &CommittedOffset)| {
+            let passed = position.offset..present.get(partition).map_or(position.offset, |present| present.offset);
+            !passed.is_empty() && !copied.get(partition).is_some_and(|tally| tally.is_accepted(&passed))
+        };
+        if translated.iter().any(is_further) {
             outln!(context, "Group {id:?} is further in the source, and keeps those offsets. To rewind it there, use `milena group seek`.");
         }
         translated.retain(|partition, position| present.get(partition).is_none_or(|present| present.offset < position.offset));

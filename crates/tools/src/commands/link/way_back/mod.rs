@@ -3,7 +3,7 @@
 //! It deletes no record in either cluster, and may be repeated at any point.
 //!
 //! Reading order: `scope` and `permissions` (what to do), `tail` and `matching` (the decisions), `pass` and `appender` (the copy),
-//! `progress` and `resume` (what a later run needs), `summary` (the output).
+//! `progress` and `resume` (what a later run needs), `summary` and `source_only` (the output).
 
 mod appender;
 mod deleted_keys;
@@ -14,6 +14,7 @@ mod permissions;
 mod progress;
 mod resume;
 mod scope;
+mod source_only;
 mod summary;
 mod tail;
 
@@ -25,14 +26,15 @@ use milena_client::Producer;
 
 use self::appender::OTHER_WRITER;
 use self::groups::{Group, Positions};
-use self::pass::{Copying, Pass};
+use self::pass::Pass;
 use self::permissions::{Intent, Permissions};
-use self::progress::{Earlier, Recorder};
+use self::progress::{Earlier, Recorder, Stage};
 pub(super) use self::resume::parse_start;
 use self::scope::{Others, Scope, Side};
 use self::tail::{History, Tail, Tallies};
 use super::report::{count, printable};
-use super::{saving, schemas};
+use super::saving::Flags;
+use super::schemas;
 use crate::arguments::join;
 use crate::connect::Settings;
 use crate::context::Context;
@@ -45,8 +47,7 @@ pub(super) struct WayBack<'a> {
     pub(super) executes: bool,
     /// The offsets of `--resume-from`.
     pub(super) starts: Offsets,
-    /// The flags with which another command reaches the source.
-    pub(super) source_flags: &'a str,
+    pub(super) flags: &'a Flags,
 }
 
 /// What both clusters had before any change.
@@ -89,10 +90,8 @@ impl WayBack<'_> {
             summary::table(context, &compared);
         }
         summary::omissions(context, &scope::trimmed_topics(&plan.own, &plan.tails).await?, &plan.others.topics_left_behind);
-        if obstacle.is_some() {
-            let later = plan.tails.iter().filter(|tail| !tail.unrecorded().theirs.is_empty());
-            let ends = later.map(|tail| (tail.partition.clone(), tail.theirs.end)).collect();
-            saving::print_commands(self.source_flags, self.ended, &ends, context);
+        if !self.executes || obstacle.is_some() {
+            Box::pin(source_only::print(&plan, &compared, self.flags, context)).await;
         }
         schemas::print_lost(self.ended, own, source, context).await?;
         obstacle.map_or(Ok(()), rejected)?;
@@ -136,21 +135,24 @@ impl WayBack<'_> {
         let has_grown = tails.iter().zip(&plan.tails).any(|(now, before)| now.theirs != before.theirs);
         // After the ends, so that another run's records among them come with its progress.
         let stored = Earlier::read(&own.admin, &mut own.reader()?).await?;
-        if stored.differs_from(&plan.earlier, tails.iter().map(|tail| tail.key.as_str())) || (has_grown && !self.accepts_loss) {
+        if stored.differs_from(&plan.earlier, tails.iter().map(|tail| tail.key.as_str())) || has_grown {
             return rejected(format!("nothing was appended, because {OTHER_WRITER}"));
         }
         if let Some(cause) = &recorder.failure {
             resume::print_starts(cause, &tails, compared, context);
         }
-        let copying = Some(Copying { recorder, accepts_loss: self.accepts_loss });
-        let copied = summary::with_progress(context, Pass { own, source, copying }, tails.iter().collect()).await?;
+        let copied = summary::with_progress(context, Pass { own, source, copying: Some(recorder) }, tails.iter().collect()).await?;
         summary::table(context, &copied);
         summary::balance(context, &copied, &source.ends(&scope.topics).await?)?;
+        // A later run must know of this one also in the partitions that had nothing to append.
+        let idle = tails.iter().filter(|tail| tail.is_settled() && !tail.earlier.is_stored());
+        let idle = idle.map(|tail| (tail.key.as_str(), tail.progress(&copied[&tail.partition], tail.own.end, Stage::Complete)));
+        recorder.store(&Vec::from_iter(idle)).await?;
         for group in &scope.groups {
-            group.commit(&source.admin, translated(&group.positions, &copied), context).await?;
+            group.commit(&source.admin, translated(&group.positions, &copied), &copied, context).await?;
         }
         for group in &plan.others.groups_ahead {
-            group.commit(&source.admin, group.positions.clone(), context).await?;
+            group.commit(&source.admin, group.positions.clone(), &copied, context).await?;
         }
         outln!(context, "Appended {} to the source, and set the offsets of {} there.", summary::records(&copied), plan.groups());
         summary::shifted_offsets(context, &tails, &copied);
@@ -166,7 +168,7 @@ impl WayBack<'_> {
         } else if !active.is_empty() {
             return rejected(format!("these groups still have members here: {active}; stop them, and run the command again"));
         }
-        outln!(context, "Start the clients on the source. Changes of ACLs, quotas, users and options since the promotion are not copied.");
+        outln!(context, "Start the clients on the source. Changes of ACLs, quotas, users and options since the link ended are not copied.");
         outln!(context, "Then run `milena link delete {}`, because the link takes the appended records for late writes.", self.ended.name);
         Ok(())
     }

@@ -28,13 +28,7 @@ pub(super) struct Pass<'a> {
     pub(super) own: &'a Side,
     pub(super) source: &'a Side,
     /// `None` only compares.
-    pub(super) copying: Option<Copying<'a>>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Copying<'a> {
-    pub(super) recorder: &'a Recorder,
-    pub(super) accepts_loss: bool,
+    pub(super) copying: Option<&'a Recorder>,
 }
 
 /// The clients for one partition at a time.
@@ -43,7 +37,7 @@ struct Worker<'a> {
     theirs: Reader,
     source: &'a Admin,
     appender: Appender,
-    copying: Option<Copying<'a>>,
+    copying: Option<&'a Recorder>,
     offsets_read: &'a AtomicU64,
 }
 
@@ -60,7 +54,7 @@ impl Pass<'_> {
     }
 
     async fn work(&self, tails: &[&Tail], next: &AtomicUsize, offsets_read: &AtomicU64) -> Result<Tallies> {
-        let appender = Appender::new(self.source.producer.clone(), self.copying.is_some_and(|copying| copying.accepts_loss))?;
+        let appender = Appender::new(self.source.producer.clone())?;
         let own = self.own.reader()?;
         let theirs = self.source.reader()?;
         let mut worker = Worker { own, theirs, source: &self.source.admin, appender, copying: self.copying, offsets_read };
@@ -106,6 +100,11 @@ impl Worker<'_> {
         }
         let unrecorded = tail.unrecorded();
         seen.theirs = entries(&mut self.theirs, partition, &unrecorded.theirs, usize::MAX).await?;
+        // A transaction that the source has committed since has its marker among those offsets.
+        if !unrecorded.theirs.is_empty() {
+            seen.aborted_own = entries(&mut self.own, partition, &tail.aborted, usize::MAX).await?;
+            seen.aborted_theirs = entries(&mut self.theirs, partition, &tail.aborted, usize::MAX).await?;
+        }
         if tail.copies_max() > 0 {
             seen.own = entries(&mut self.own, partition, &unrecorded.own, tail.copies_max()).await?;
             let starts = look_up(self.source, std::slice::from_ref(partition), OffsetSpec::Earliest).await?;
@@ -142,7 +141,7 @@ impl Worker<'_> {
         let is_shared = |offset: i64| offset < tail.theirs.start || so_far.has_appended(offset);
         let mut deleted = DeletedKeys::known_in(&tail.partition, tail.own.end, &mut self.own).await?;
         deleted.find_in_source(&tail.partition, tail.theirs.end, &mut self.theirs, is_shared).await?;
-        tally.foreign.retain(|record| record.deletes.as_ref().is_none_or(|key| deleted.is_known_here(key)));
+        tally.retain_foreign(|record| record.deletes.as_ref().is_none_or(|key| deleted.is_known_here(key)));
         tally.missing += deleted.still_in_source.len() as u64;
         if self.copying.is_some() {
             for key in &deleted.still_in_source {
@@ -153,9 +152,9 @@ impl Worker<'_> {
     }
 
     async fn store_progress(&mut self, tail: &Tail, tally: &mut Tally, own_end: i64, stage: Stage) -> Result<()> {
-        let Some(copying) = self.copying else { return Ok(()) };
+        let Some(recorder) = self.copying else { return Ok(()) };
         self.appender.flush(tally).await?;
-        copying.recorder.store(&tail.key, &tail.progress(tally, own_end, stage)).await
+        recorder.store(&[(tail.key.as_str(), tail.progress(tally, own_end, stage))]).await
     }
 }
 

@@ -35,6 +35,9 @@ pub(super) struct Progress {
     /// Releases before 0.11.0 did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) stage: Option<Stage>,
+    /// The source's end when a run first completed the partition. Clients may have returned to the source since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) completed_at: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +50,15 @@ pub(super) enum Stage {
 }
 
 impl Progress {
+    pub(super) fn is_stored(&self) -> bool {
+        *self != Self::default()
+    }
+
+    /// As the field `completed_at`. The run of an earlier release counts as complete.
+    pub(super) fn completed_at(&self) -> Option<i64> {
+        self.completed_at.or((self.stage.is_none() && self.is_stored()).then_some(self.source_end))
+    }
+
     /// Whether an earlier run has appended the source's record at `offset`, which follows the link's end.
     pub(super) fn has_appended(&self, offset: i64) -> bool {
         offset < self.source_end && !self.accepted.iter().any(|&[start, end]| (start..end).contains(&offset))
@@ -118,29 +130,36 @@ impl Recorder {
 
     async fn prepare(&self, admin: &Admin, earlier: &Earlier) -> milena_client::Result<()> {
         if earlier.has_topic {
-            return self.send(PROBE_KEY, "").await;
+            return self.send([(PROBE_KEY, String::new())]).await;
         }
         let topic = NewTopic::new(TOPIC).partitions(1).config("cleanup.policy", "compact");
         match admin.try_create_topics(&[topic]).await?.all() {
-            Ok(_) => self.send(CREATED_KEY, "").await,
-            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => self.send(PROBE_KEY, "").await,
+            Ok(_) => self.send([(CREATED_KEY, String::new())]).await,
+            Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => self.send([(PROBE_KEY, String::new())]).await,
             Err(error) => Err(error),
         }
     }
 
-    pub(super) async fn store(&self, key: &str, progress: &Progress) -> Result<()> {
+    pub(super) async fn store(&self, by_key: &[(&str, Progress)]) -> Result<()> {
         if self.failure.is_some() {
             return Ok(());
         }
-        let sent = self.send(key, &serde_json::to_string(progress).expect("its keys are numbers")).await;
+        let records = by_key.iter().map(|(key, progress)| (*key, serde_json::to_string(progress).expect("its keys are numbers")));
+        let sent = self.send(Vec::from_iter(records)).await;
         sent.map_err(|error| Failure::Rejected(format!("cannot store the progress in this cluster's topic {TOPIC}: {error}")))
     }
 
-    /// A flush that another partition's task has begun may have taken this record's error, so its own delivery decides.
-    async fn send(&self, key: &str, value: &str) -> milena_client::Result<()> {
-        let delivery = self.producer.send(ProducerRecord::new(TOPIC).partition(0).key(key.as_bytes()).value(value.as_bytes())).await?;
+    /// A flush that another partition's task has begun may have taken a record's error, so its own delivery decides.
+    async fn send(&self, records: impl IntoIterator<Item = (&str, String)>) -> milena_client::Result<()> {
+        let mut deliveries = Vec::new();
+        for (key, value) in records {
+            deliveries.push(self.producer.send(ProducerRecord::new(TOPIC).partition(0).key(key.as_bytes()).value(value.as_bytes())).await?);
+        }
         self.producer.flush().await?;
-        delivery.await.map(drop)
+        for delivery in deliveries {
+            delivery.await?;
+        }
+        Ok(())
     }
 }
 

@@ -135,11 +135,15 @@ impl Scope {
             let earlier = earlier.get(&key, source_end);
             let history = History::of(&earlier, starts.get(partition).copied(), is_complete);
             let is_copy = link_ends.contains_key(&TopicPartition::new(partition.topic(), 0));
+            let open = ended.losses.iter().flat_map(|losses| &losses.open_transactions);
+            let open = open.filter(|it| it.topic == partition.topic() && it.partition == partition.partition() && !earlier.is_stored());
+            let first_aborted = open.map(|it| it.first_offset).min().unwrap_or(base);
             tails.push(Tail {
                 partition: partition.clone(),
                 key,
                 own: base..end,
                 theirs: base..source_end,
+                aborted: first_aborted..base,
                 positions,
                 is_compacted,
                 is_copy,

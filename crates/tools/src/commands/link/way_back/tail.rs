@@ -19,6 +19,8 @@ pub(super) struct Tail {
     pub(super) key: String,
     pub(super) own: Range<i64>,
     pub(super) theirs: Range<i64>,
+    /// From the first transaction that the failover has aborted here to the link's end. Empty once a run has accounted for it.
+    pub(super) aborted: Range<i64>,
     /// The offsets of the groups in this cluster.
     pub(super) positions: BTreeSet<i64>,
     pub(super) is_compacted: bool,
@@ -52,6 +54,9 @@ pub(super) struct Seen {
     /// The records of [`Tail::to_translate`].
     pub(super) recorded_own: Vec<Entry>,
     pub(super) recorded_theirs: Vec<Entry>,
+    /// The records of [`Tail::aborted`].
+    pub(super) aborted_own: Vec<Entry>,
+    pub(super) aborted_theirs: Vec<Entry>,
     /// The first [`Tail::copies_max`] unrecorded records of this cluster.
     pub(super) own: Vec<Entry>,
     /// All unrecorded records of the source.
@@ -78,6 +83,10 @@ pub(super) struct Tally {
     pub(super) doubtful_offset: Option<i64>,
     /// As [`Progress::accepted`].
     accepted: Vec<[i64; 2]>,
+    /// The offsets of the source's records that this pass has read, and that are not `foreign`.
+    shared: BTreeSet<i64>,
+    /// As [`Progress::completed_at`].
+    completed_at: Option<i64>,
     /// A record has another offset in the source.
     has_moved: bool,
     /// For each position, the lowest offset in the source of a record that the group has yet to read.
@@ -148,6 +157,7 @@ impl Tail {
             source_end: self.theirs.end,
             first_missing: self.unrecorded().own.start,
             accepted: self.earlier.accepted.clone(),
+            completed_at: self.earlier.completed_at(),
             has_moved: self.earlier.own_end > self.own.start && !self.earlier.keeps_offsets,
             unread_from: self.positions.iter().map(|&position| (position, self.known_translation(position).unwrap_or(i64::MAX))).collect(),
             ..Tally::default()
@@ -170,7 +180,8 @@ impl Tail {
             tally.first_missing = original.offset + 1;
             tally.found += 1;
         }
-        tally.note_foreign(&seen.theirs, &copies);
+        tally.shared.extend(seen.aborted_own.iter().map(|entry| entry.offset).chain(copies.into_iter().flatten()));
+        tally.note_foreign(seen, &self.unrecorded().theirs);
         tally
     }
 
@@ -189,6 +200,7 @@ impl Tail {
             keeps_offsets: !tally.has_moved && own_end == tally.source_end,
             translated: self.positions.range(..own_end).filter_map(|&position| Some((position, tally.translate(position)?))).collect(),
             stage: Some(stage),
+            completed_at: tally.completed_at.or((stage == Stage::Complete).then_some(tally.source_end)),
         }
     }
 
@@ -211,7 +223,7 @@ impl Tail {
         Some(if self.is_copy {
             format!(
                 "nothing was changed, because the source has later records that this cluster lacks, as in {partition} at the offsets \
-                 {first} to {last}. They stay there, but the groups would skip them; save or process them, and add --accept-loss"
+                 {first} to {last}. They stay there, and a group may skip them; save them, and add --accept-loss"
             )
         } else {
             format!(
@@ -226,9 +238,6 @@ impl Tail {
 impl Tally {
     /// The source has acknowledged a record at `their_offset`. `own_offset` is `None` for a tombstone that this cluster no longer has.
     pub(super) fn on_acknowledged(&mut self, own_offset: Option<i64>, their_offset: i64) {
-        if their_offset > self.source_end {
-            self.accepted.push([self.source_end, their_offset]);
-        }
         own_offset.into_iter().for_each(|own_offset| self.on_copy(own_offset, their_offset));
         self.source_end = their_offset + 1;
         self.acknowledged += 1;
@@ -240,18 +249,38 @@ impl Tally {
         self.unread_from.range_mut(..=own_offset).for_each(|(_, unread_from)| *unread_from = their_offset.min(*unread_from));
     }
 
-    /// Keeps those of `theirs` that are none of the ascending `copies`.
-    fn note_foreign(&mut self, theirs: &[Entry], copies: &[Option<i64>]) {
-        let copies: Vec<i64> = copies.iter().flatten().copied().collect();
-        for between in theirs.split(|entry| copies.binary_search(&entry.offset).is_ok()) {
-            self.accepted.extend(between.first().zip(between.last()).map(|(first, last)| [first.offset, last.offset + 1]));
-            self.foreign.extend_from_slice(between);
+    /// Keeps the source's records that are not `shared`. An accepted range reaches from copy to copy, so it includes transaction markers.
+    fn note_foreign(&mut self, seen: &Seen, unrecorded: &Range<i64>) {
+        self.foreign.extend(seen.aborted_theirs.iter().chain(&seen.theirs).filter(|entry| !self.shared.contains(&entry.offset)).cloned());
+        for first in seen.theirs.split(|entry| self.shared.contains(&entry.offset)).filter_map(<[Entry]>::first) {
+            let start = self.shared.range(unrecorded.start..first.offset).next_back().map_or(unrecorded.start, |copy| copy + 1);
+            let end = self.shared.range(first.offset..).next().copied().unwrap_or(unrecorded.end);
+            self.accepted.push([start, end]);
         }
     }
 
-    /// The source's offset for a group's position, after a pass that has appended what was missing.
+    pub(super) fn retain_foreign(&mut self, is_foreign: impl Fn(&Entry) -> bool) {
+        self.shared.extend(self.foreign.extract_if(.., |entry| !is_foreign(entry)).map(|entry| entry.offset));
+    }
+
+    /// The ranges of the source whose committed records are exactly the `foreign` ones.
+    pub(super) fn foreign_ranges(&self) -> Vec<Range<i64>> {
+        let runs = self.foreign.chunk_by(|earlier, later| self.shared.range(earlier.offset..later.offset).next().is_none());
+        runs.filter_map(|run| Some(run.first()?.offset..run.last()?.offset + 1)).collect()
+    }
+
+    /// Whether the source has only records of its own at `offsets`.
+    pub(super) fn is_accepted(&self, offsets: &Range<i64>) -> bool {
+        self.accepted.iter().any(|&[start, end]| start <= offsets.start && offsets.end <= end)
+    }
+
+    /// The source's offset for a group's position. It never passes a record that the source has received after a completed run.
+    ///
+    /// A pass that only compares returns at most the source's present end.
     pub(super) fn translate(&self, position: i64) -> Option<i64> {
-        Some(self.source_end.min(*self.unread_from.get(&position)?))
+        let mut starts = self.accepted.iter().map(|&[start, _]| start);
+        let limit = starts.find(|start| self.completed_at.is_some_and(|end| *start >= end)).unwrap_or(self.source_end);
+        Some(limit.min(*self.unread_from.get(&position)?))
     }
 
     /// How the records that a pass has read here differ from those that it has written. `source_end` was read after the pass.

@@ -1,5 +1,7 @@
 //! A model of both partitions after a failover, on which runs are interrupted at any record.
 
+use std::cell::OnceCell;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -74,6 +76,7 @@ impl Model {
             key: String::new(),
             own: BASE..end(&self.own),
             theirs: BASE..end(&self.theirs),
+            aborted: BASE..BASE,
             positions,
             is_compacted: self.is_compacted,
             is_copy: true,
@@ -205,6 +208,27 @@ proptest! {
     }
 
     #[test]
+    fn no_group_passes_a_record_that_follows_a_completed_run(lost in log(20, 2), runs in runs(4, 1 << 31)) {
+        let first_end = OnceCell::new();
+        play(false, lost, &runs, |model, tail, tally| {
+            let later = records(&model.theirs, &(*first_end.get_or_init(|| end(&model.theirs))..i64::MAX));
+            for (offset, _) in later.into_iter().filter(|(offset, _)| model.appends.iter().all(|(_, copy)| copy != offset)) {
+                assert!(tail.positions.iter().all(|position| tally.translate(*position).unwrap() <= offset), "{offset}: {model:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn the_ranges_to_save_have_the_counted_records_and_no_copy(lost in log(20, 2), runs in runs(4, 1 << 31)) {
+        play(false, lost, &runs, |model, _, tally| {
+            let saved = tally.foreign_ranges().into_iter().flat_map(|range| records(&model.theirs, &range));
+            let saved = Vec::from_iter(saved.map(|(offset, _)| offset));
+            assert_eq!(saved, Vec::from_iter(tally.foreign.iter().map(|entry| entry.offset)));
+            assert!(model.appends.iter().all(|(_, copy)| !saved.contains(copy)), "{model:?}");
+        });
+    }
+
+    #[test]
     fn compaction_on_either_side_leaves_the_last_value_of_each_key(lost in log(20, 2), runs in runs(0, 2)) {
         play(true, lost, &runs, |model, tail, tally| {
             let table = |log: &Log| BTreeMap::from_iter(contents(log, BASE).into_iter().map(|content| (content.key, content.value)));
@@ -254,6 +278,16 @@ fn a_gap_stands_for_a_copy_only_below_the_log_start() {
         let tail = model.tail(BTreeSet::new(), History::AppendedFrom(BASE));
         assert_eq!(tail.begin(&Seen { source_start, ..model.look(&tail) }).found, found);
     }
+}
+
+#[test]
+fn a_transaction_that_only_the_source_has_committed_counts_as_its_own() {
+    let model = Model { theirs: of_values(&[0, 7]), ..Model::default() };
+    let tail = model.tail(BTreeSet::new(), History::Untouched);
+    let at = |offsets: &[i64]| offsets.iter().map(|&offset| Entry { offset, digest: 0, key_digest: 0, deletes: None }).collect();
+    let tally = tail.begin(&Seen { aborted_own: at(&[1]), aborted_theirs: at(&[0, 1, 2]), ..model.look(&tail) });
+    assert_eq!((tally.foreign.len(), tally.foreign_ranges()), (3, vec![0..1, 2..5]));
+    assert!(tally.is_accepted(&(BASE..5)) && !tally.is_accepted(&(BASE..6)));
 }
 
 #[test]

@@ -114,10 +114,10 @@ fn refused_heartbeats_name_their_reason() {
             (Heartbeat { instance_id: Some("i".to_owned()), ..join("a", "orders") }, ErrorCode::InvalidRequest, "group.instance.id"),
             (Heartbeat { standby_tasks: None, ..join("a", "orders") }, ErrorCode::InvalidRequest, "all null"),
             (Heartbeat { topology: None, ..join("a", "orders") }, ErrorCode::InvalidRequest, "must send its topology"),
-            (join("a", "other"), ErrorCode::InvalidRequest, "cannot be updated"),
+            (join("a", "other"), ErrorCode::InvalidRequest, "keeps the offsets"),
             (join("a", "no spaces"), ErrorCode::StreamsInvalidTopology, "invalid topic name"),
             (join("b", "orders"), ErrorCode::GroupMaxSizeReached, "group.streams.max.size"),
-            (heartbeat(&"b".repeat(32_767), 2), ErrorCode::UnknownMemberId, "no member"),
+            (heartbeat(&"b".repeat(32_767), 2), ErrorCode::UnknownMemberId, "Member b"),
             (heartbeat("a", 9), ErrorCode::FencedMemberEpoch, "join again"),
         ];
         for (request, error, reason) in cases {

@@ -56,7 +56,8 @@ class Runner:
             "suite.options": "\n".join(options),
         }
         agent = next(jar for jar in jars if "mockito-core" in jar)
-        self.java = ["java", *SMALL_JVM, KERBEROS, f"-javaagent:{agent}", *(f"-D{name}={value}" for name, value in properties.items()), "-cp", class_path]
+        definitions = [f"-D{name}={value}" for name, value in properties.items()]
+        self.java = ["java", *SMALL_JVM, KERBEROS, f"-javaagent:{agent}", *definitions, "-cp", class_path]
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith(("KAFKA_", "MILENA"))}
         self.environment |= {"MILENA": str(milena.resolve())} if milena else {}
         self.out, self.jobs, self.results = out, jobs, out / "results.tsv"
@@ -94,4 +95,5 @@ class Runner:
     def start(self, number: int, done: Path) -> subprocess.Popen[str]:
         command = [*ISOLATED, *self.java, f"-Djava.io.tmpdir={done.parent}", "suite.Run", self.out, done]
         with (self.out / f"jvm-{number}.log").open("a") as log:
-            return subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, cwd=done.parent, env=self.environment, text=True)
+            pipe = subprocess.PIPE
+            return subprocess.Popen(command, stdin=pipe, stdout=log, stderr=log, cwd=done.parent, env=self.environment, text=True)

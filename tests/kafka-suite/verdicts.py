@@ -6,7 +6,7 @@ from pathlib import Path
 NO_METHOD = "-"
 # How the summary counts a listed failure of each kind.
 KINDS = {"documented": "differ by choice", "n/a": "not applicable", "racy": "depend on timing", "open": "known faults"}
-STATUSES = {"passed": "passed", "failed": "FAILED", "n/a": "not applicable", "no-broker": "without a broker", "disabled": "disabled by Kafka"}
+STATUSES = {"passed": "passed", "failed": "FAILED", "n/a": "not applicable", "no-broker": "without a broker", "disabled": "disabled"}
 
 
 @dataclass(frozen=True)

@@ -135,7 +135,8 @@ class Readers:
         admin = self.site.clients.admin
         for result in admin.create_partitions([NewPartitions(topic, 2 * PARTITIONS) for topic in self.sent]).values():
             result.result(TIMEOUT_SECONDS)
-        wait_for("the added partitions", lambda: all((topic, 2 * PARTITIONS - 1) in self.site.cluster.metadata().partitions for topic in self.sent))
+        added = {(topic, 2 * PARTITIONS - 1) for topic in self.sent}
+        wait_for("the added partitions", lambda: added <= self.site.cluster.metadata().partitions.keys())
         self.site.cluster.wait_until_healthy()
         with self.lock:
             check(self.site.producer.flush(TIMEOUT_SECONDS) == 0, "the producer has not come back")

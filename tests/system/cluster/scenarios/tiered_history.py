@@ -119,7 +119,7 @@ def tiered_key_file(context: Context) -> None:
     set_key(SECRET_KEY)
     wait_for_eviction(cluster, "logs", 4)
     log = cluster.nodes[1].output()
-    check("revoked-secret" not in log and SECRET_KEY not in log and "object_store::" not in log, "the log has a key or the library's retries")
+    check(not any(text in log for text in ("revoked-secret", SECRET_KEY, "object_store::")), "the log has a key or the library's retries")
 
 
 SCENARIOS: dict[str, Callable[[Context], None]] = {

@@ -166,8 +166,8 @@ metrics! {
     tier_downloaded_bytes: Counter = "milena_tier_downloaded_bytes_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec";
     /// Uploads, downloads and deletions that failed.
     tier_errors: Counter = "milena_tier_errors_total", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteCopyErrorsPerSec";
-    /// Bytes of record batches in the object store, over the partitions that this broker leads.
-    tier_bytes: Gauge = "milena_tier_bytes", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes";
+    /// Bytes of record batches in the object store, over the partitions that this broker leads. It has no sample while one of them is unknown.
+    tier_bytes: series::OptionalGauge = "milena_tier_bytes", kafka "kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes";
     /// How long the oldest upload that is due has been pending. It has no sample instead of 0 while a leader has not read its manifest.
     tier_upload_delay: series::OptionalGauge = "milena_tier_upload_delay_seconds";
     /// How long a local segment has stayed on this broker's disks beyond its topic's local retention.

@@ -262,7 +262,13 @@ impl Isr {
     ///
     /// At least `min_isr` members, and at least one follower, must remain that lag by less than a quarter of `stall`. So a leader never
     /// isolates itself this way, and an overload that slows all followers removes none.
-    pub(super) fn remove_stalled(&mut self, now: Monotonic, log_end: Offset, stall: Duration, min_isr: usize) -> bool {
+    pub(super) fn remove_stalled(
+        &mut self,
+        now: Monotonic,
+        (log_end, high_watermark): (Offset, Offset),
+        stall: Duration,
+        min_isr: usize,
+    ) -> bool {
         let needed = min_isr.max(2);
         let allowance = self.allowance;
         let lag = |follower: &Follower| follower.lag(now, log_end).saturating_sub(allowance);
@@ -278,8 +284,10 @@ impl Isr {
         let in_sync = || followers.iter().filter(|follower| follower.progress.in_sync);
         let leading = || in_sync().filter(|follower| lag(follower) <= stall / 4);
         let committable = leading().map(|follower| follower.progress.end).min().unwrap_or(Offset::NONE);
-        // A follower that has not fetched in this epoch holds back only what was appended in it.
-        let is_stalled = |follower: &Follower| lag(follower) > stall && follower.progress.end.max(self.epoch_start) < committable;
+        // A follower that has not fetched in this epoch holds back what was appended in it, and what this leader has yet to commit of
+        // earlier epochs. A coordinator cannot load before that.
+        let committed = self.epoch_start.min(high_watermark);
+        let is_stalled = |follower: &Follower| lag(follower) > stall && follower.progress.end.max(committed) < committable;
         if self.pending.is_some() || 1 + leading().count() < needed || !in_sync().any(is_stalled) {
             return false;
         }

@@ -240,8 +240,9 @@ impl Replica {
     /// Checks for followers that have stalled the producers for `stall` while others keep up. Otherwise like [`Replica::on_tick`], which
     /// comes first.
     pub fn on_stall_check(&mut self, now: Monotonic, stall: Duration) -> bool {
+        let high_watermark = self.high_watermark();
         let Role::Leader { isr, min_isr, .. } = &mut self.role else { return false };
-        isr.remove_stalled(now, self.log_end, stall, *min_isr)
+        isr.remove_stalled(now, (self.log_end, high_watermark), stall, *min_isr)
     }
 
     /// Whether this replica leads, and all replicas are in sync and have committed the whole log. If so, the caller may skip the periodic

@@ -87,7 +87,7 @@ fn finding(view: &ClusterView, id: i32, Waiting { leaders, longest_wait_ms }: &W
 }
 
 fn warning(view: &ClusterView, id: i32, message: String, suspect: &str) -> Finding {
-    let mut remedy = format!("Check {suspect}. Topics with durability=majority do not wait for one slow disk.");
+    let mut remedy = format!("Check {suspect}. Topics with durability=majority wait for it only while its appends block.");
     if !view.leaving_isr().any(|leaving| leaving == id) {
         remedy += &format!(" To end the delay at the cost of one in-sync copy, run `milena cluster maintenance enable {id} --leave-isr`.");
     }

@@ -24,6 +24,13 @@ const READ_AHEAD: usize = 2;
 const SEGMENTS_AHEAD: usize = 8;
 const BYTES_AHEAD: u64 = 8 << 20;
 
+/// Who needs a part. The download limit applies only to consumers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    Consumer,
+    Search,
+}
+
 /// The verified part that holds an offset.
 #[derive(Debug)]
 pub(crate) struct LoadedPart {
@@ -71,7 +78,7 @@ impl Tier {
             let corrupt = || TierError::Corrupt(self.store.full_name(&names::index(key, segment.id)));
             let (part, later) = index.parts_from(offset).split_first().ok_or_else(corrupt)?;
             self.read_ahead(key, &manifest, &segment, [&[*part], later].concat());
-            let (part, bytes) = (*part, self.part(key, segment.id, *part).await?);
+            let (part, bytes) = (*part, self.part(key, segment.id, *part, Reader::Consumer).await?);
             Ok(LoadedPart { tier: Arc::clone(self), segment, end: end.min(segment.end), index, part, bytes })
         });
         read.await
@@ -93,7 +100,7 @@ impl Tier {
                 }
                 let parts = self.index(key, &segment).await?.parts_from(within.start).to_vec();
                 for part in parts.into_iter().filter(move |part| part.largest >= target) {
-                    let found = Part::find_time(&self.part(key, segment.id, part).await?, &within, target);
+                    let found = Part::find_time(&self.part(key, segment.id, part, Reader::Search).await?, &within, target);
                     self.release(Name::Part(segment.id, part.end));
                     if found.is_some() || part.end >= offsets.end {
                         return Ok(found);
@@ -182,8 +189,8 @@ impl Tier {
         }
     }
 
-    async fn part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> Result<Bytes, TierError> {
-        match self.cached((Name::Part(id, part.end), part.length.into()), || self.download_part(key, id, part)).await? {
+    async fn part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part, reader: Reader) -> Result<Bytes, TierError> {
+        match self.cached((Name::Part(id, part.end), part.length.into()), || self.download_part(key, id, part, reader)).await? {
             Content::Part(bytes) => Ok(bytes),
             Content::Manifest(_) | Content::Index(_) => unreachable!("an entry has the kind of its name"),
         }
@@ -192,7 +199,9 @@ impl Tier {
     /// Begins the first of `parts`, and the next ones, also of later segments, while the cache is at most half in use.
     fn read_ahead(self: &Arc<Self>, key: Key, manifest: &Manifest, segment: &TierSegment, parts: Vec<Part>) {
         for (part, need) in parts.iter().zip([Need::Now].into_iter().chain([Need::Later; READ_AHEAD])) {
-            self.begin((Name::Part(segment.id, part.end), part.length.into()), need, || self.download_part(key, segment.id, *part));
+            self.begin((Name::Part(segment.id, part.end), part.length.into()), need, || {
+                self.download_part(key, segment.id, *part, Reader::Consumer)
+            });
         }
         if parts.len() > READ_AHEAD {
             return;
@@ -206,7 +215,9 @@ impl Tier {
             if let Some((Ok(Content::Index(index)), _)) = arrived
                 && let Some(part) = index.parts_from(next.id.base).first()
             {
-                self.begin((Name::Part(next.id, part.end), part.length.into()), Need::Later, || self.download_part(key, next.id, *part));
+                self.begin((Name::Part(next.id, part.end), part.length.into()), Need::Later, || {
+                    self.download_part(key, next.id, *part, Reader::Consumer)
+                });
             }
             ahead += next.bytes;
             if ahead >= BYTES_AHEAD {
@@ -220,10 +231,18 @@ impl Tier {
         async move { Ok(Content::Index(Arc::new(tier.fetch_index(key, id).await?))) }
     }
 
-    fn download_part(self: &Arc<Self>, key: Key, id: SegmentId, part: Part) -> impl Future<Output = Result<Content, TierError>> + use<> {
+    fn download_part(
+        self: &Arc<Self>,
+        key: Key,
+        id: SegmentId,
+        part: Part,
+        reader: Reader,
+    ) -> impl Future<Output = Result<Content, TierError>> + use<> {
         let tier = Arc::clone(self);
         async move {
-            tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
+            if reader == Reader::Consumer {
+                tier.pace(REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND, part.length.into()).await;
+            }
             tier.fetch_part(key, id, part).await.map(Content::Part)
         }
     }

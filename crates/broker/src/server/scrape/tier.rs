@@ -13,7 +13,7 @@ pub(super) fn look(replicas: &Replicas, limits: &Limits) {
     let (report, metrics) = (replicas.tier_report(true), &replicas.node.metrics);
     metrics.tier_excluded.set(report.as_ref().map(|report| report.excluded));
     let report = report.unwrap_or_default();
-    metrics.tier_bytes.set(report.bytes.cast_signed());
+    metrics.tier_bytes.set((report.unread == 0).then_some(report.bytes));
     metrics.tier_upload_delay.set(known_delay(report.upload_delay_ms, report.unread == 0));
     metrics.tier_eviction_delay.set((report.eviction_delay_ms.unwrap_or(0) / 1000).cast_signed());
     look_at_topics(replicas, &report.partitions, limits);

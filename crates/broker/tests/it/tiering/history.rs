@@ -11,7 +11,7 @@ fn slow_down(cluster: &TestCluster, millis: u64) {
 #[test]
 fn a_download_limit_slows_consumers_but_no_eviction() {
     simulate(1, async {
-        let cluster = builder().options(&[("remote.log.manager.fetch.max.bytes.per.second", "100")]).combined(1).start().await;
+        let mut cluster = builder().options(&[("remote.log.manager.fetch.max.bytes.per.second", "100")]).combined(1).start().await;
         cluster.create_topic(TOPIC, 1, 1, &TIERED).await;
         write(&cluster, 0..60).await;
         sleep(&cluster, 5).await;
@@ -21,6 +21,10 @@ fn a_download_limit_slows_consumers_but_no_eviction() {
             cluster.wait_for("records", async || batches::read(&fetch(&cluster, 1, offset).await.records).unwrap().pop()).await;
         }
         assert!(cluster.os().clock.monotonic() - began > Duration::from_secs(10));
+        cluster.kill(1).await;
+        cluster.restart(1).await;
+        fetch(&cluster, 1, 40).await;
+        assert_eq!(list_offset(&cluster, 1).await, Ok(0), "a search does not wait for the consumers' turn");
     });
 }
 

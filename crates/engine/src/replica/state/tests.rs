@@ -448,3 +448,18 @@ fn a_leader_commits_nothing_until_the_controller_has_dropped_a_removed_holder() 
     node.publish(1, 1, &[1, 2]);
     assert_eq!((node.settle(), node.proposed()), (10, None));
 }
+
+#[test]
+fn a_new_leader_removes_a_silent_follower_only_if_that_holds_back_inherited_records() {
+    for (is_committed, expected) in [(false, Some(vec![(1, -1), (2, -1)])), (true, None)] {
+        let mut node = Node::leading(&[1, 2, 3]);
+        if is_committed {
+            assert_eq!([node.fetch(2, 10), node.fetch(3, 10)], [5, 10]);
+            node.publish(1, 2, &[1, 2, 3]);
+        }
+        node.wait(3);
+        node.fetch(2, 10);
+        node.replica.on_stall_check(node.now, Duration::from_secs(2));
+        assert_eq!(node.proposed(), expected);
+    }
+}

@@ -68,7 +68,7 @@ impl Load {
     }
 
     /// The time from one request to the next on an idle disk.
-    pub fn write_time(&self) -> Duration {
+    pub(super) fn write_time(&self) -> Duration {
         self.shortest_write.unwrap_or_default().max(JITTER / 2)
     }
 

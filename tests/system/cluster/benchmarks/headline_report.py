@@ -18,13 +18,15 @@ class Figure:
     is_lower_better: bool
     # By broker. Kafka is missing if there is no valid comparison.
     values: dict[str, float]
+    with_majority: float | None = None
 
     def text(self, broker: str) -> str:
         """Three significant digits at most, because runs differ by more."""
         if broker not in self.values:
             return NO_COMPARISON
         rounded = float(f"{self.values[broker]:.3g}")
-        return f"{rounded:,.0f} {self.unit}".strip()
+        has_majority = broker == "Milena" and self.with_majority is not None
+        return f"{rounded:,.0f} {self.unit}".strip() + (f", or {self.with_majority:.0f} with majority" if has_majority else "")
 
 
 def figures(rows: list[Row], busy: dict[str, dict[str, Result]]) -> list[Figure]:
@@ -48,8 +50,7 @@ def replicated_figures(paused: dict[str, dict[str, Result]], majority: dict[str,
 
     return [
         Figure("Three replicas, steady 3 MB/s: p99", "ms", True, p99("quiet")),
-        Figure("The same while one disk pauses", "ms", True, p99("pauses")),
-        Figure("The same with durability=majority", "ms", True, p99("pauses") | {"Milena": majority["pauses"].waits[1]}),
+        Figure("The same while one disk pauses", "ms", True, p99("pauses"), majority["pauses"].waits[1]),
     ]
 
 

@@ -91,9 +91,6 @@ const KEEP_CAPACITY: usize = FRAME_MAX + ALIGN;
 const ALWAYS_ZEROED: u64 = 2 * PIECE_BYTES as u64;
 /// For so many times as long as a piece has taken the disk is left to others, if nobody waits for the file.
 const PAUSES: u32 = 3;
-/// For each multiple of this latency, one more piece is zeroed at a time, up to [`PIECES_MAX`].
-const LATENCY_PER_PIECE: std::time::Duration = std::time::Duration::from_millis(4);
-const PIECES_MAX: usize = 8;
 
 /// See the head of this file.
 #[derive(Debug)]
@@ -413,10 +410,7 @@ impl Journal {
         // Without an allocation, only the zeros keep a later frame from meeting a full disk.
         let required = if file.is_allocated(size)? { ALWAYS_ZEROED } else { size };
         drop(under_way);
-        // Each piece waits for the disk's latency, so a slow disk needs larger ones to stay ahead of the producers.
-        let latency = self.load().write_time();
-        let pieces = usize::try_from(latency.as_millis() / LATENCY_PER_PIECE.as_millis()).unwrap_or(usize::MAX).clamp(1, PIECES_MAX);
-        let zeros = vec![0; pieces * PIECE_BYTES];
+        let zeros = vec![0; PIECE_BYTES];
         let (mut at, room) = (0, lock(&self.space).room());
         while at < size {
             // Zeroing never hurries. If producers are faster, it ends early enough for the file to be ready before they need it.
@@ -436,8 +430,7 @@ impl Journal {
                 file.write_back(at, piece as u64)?;
                 drop(under_way);
                 drop(turn);
-                let took = self.clock.monotonic() - began;
-                pause(PAUSES * if pieces > 1 { took.saturating_sub(latency) } else { took });
+                pause(PAUSES * (self.clock.monotonic() - began));
             }
             at += piece as u64;
         }

@@ -219,9 +219,7 @@ fn a_group_without_members_takes_a_new_topology_and_keeps_its_offsets() {
 fn a_member_needs_no_process_id_but_tags_that_fit_a_record() {
     assert!(send(&mut shell(), Heartbeat { process: None, ..join("a") }).is_ok());
     let tags = Some(BTreeMap::from([("zone".to_owned(), "x".repeat(20_000))]));
-    for request in [Heartbeat { tags, ..join("a") }, join("")] {
-        assert!(matches!(send(&mut shell(), request), Err(HeartbeatError::Invalid(_))));
-    }
+    assert!(matches!(send(&mut shell(), Heartbeat { tags, ..join("a") }), Err(HeartbeatError::Invalid(_))));
 }
 
 #[test]

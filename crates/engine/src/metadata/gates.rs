@@ -235,10 +235,10 @@ mod tests {
     use super::*;
     use crate::metadata::brokers::tests::{start, step, with_brokers};
     use crate::metadata::links::{LinkConnection, LinkSpec, SourceTopic};
-    use crate::metadata::topics::tests::make;
+    use crate::metadata::topics::tests::{create, make, topic};
     use crate::metadata::{AlterConfigs, ConfigChange, ConfigResource, RegisterBroker, RegisterBrokerError, Reply, StoreChange};
-    use crate::metadata::{AuditRequest, AuditStep, DeleteTopics, TopicRef, acl_tests};
-    use crate::types::Now;
+    use crate::metadata::{AuditRequest, AuditStep, ConfigSetting, CreateTopic, DeleteTopics, TopicRef, acl_tests};
+    use crate::types::{Now, TopicId};
 
     /// A cluster of broker 1 with the topic `t`, and the request that first uses `gate` in it.
     fn before_first_use(gate: Gate) -> (Metadata, Request) {
@@ -283,6 +283,10 @@ mod tests {
                 replication_factor: 1,
                 step: AuditStep::Report { events: vec!["{}".to_owned()] },
             }),
+            MAJORITY => {
+                let configs = vec![ConfigSetting { name: "durability".to_owned(), value: Some("majority".to_owned()) }];
+                create(vec![CreateTopic { configs, ..topic("m", TopicId([9; 16])) }])
+            }
             other => panic!("add the first use of {other:?}"),
         };
         (metadata, request)
@@ -308,6 +312,7 @@ mod tests {
             Reply::DeleteTopics(mut results) => results.remove(0).err().map(|error| error.to_string()),
             Reply::Audit(result) => result.err().map(|error| error.to_string()),
             Reply::CreateAcls(mut results) => results.remove(0).err().map(|error| error.to_string()),
+            Reply::CreateTopics(mut results) => results.remove(0).result.err().map(|error| error.to_string()),
             other => panic!("{other:?}"),
         }
     }

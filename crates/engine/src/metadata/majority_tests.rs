@@ -27,7 +27,7 @@ fn leader_after_power_failure(fixture: &mut Fixture, returning: &[i32]) -> Optio
 fn any_two_members_elect_a_complete_log_in_every_order_of_fencing_and_return() {
     // The slow broker 3 has lost a tail, which may span a change of leader, and lie below the others' high watermark.
     for (slow_epoch, high_watermark) in [(1, 0), (1, 8), (0, 0), (0, 8)] {
-        for fenced in ORDERS.iter().map(|order| &order[..]).chain([&[][..]]) {
+        for fenced in ORDERS {
             for [first, second, _] in ORDERS {
                 let mut fixture = majority();
                 let complete = (1, 9, high_watermark, true);

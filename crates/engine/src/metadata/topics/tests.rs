@@ -5,11 +5,11 @@ use crate::types::{Now, Waiter};
 
 const NEW: TopicId = TopicId([9; 16]);
 
-fn topic(name: &str, id: TopicId) -> CreateTopic {
+pub(in crate::metadata) fn topic(name: &str, id: TopicId) -> CreateTopic {
     CreateTopic { name: name.to_owned(), topic_id: id, num_partitions: 1, replication_factor: 1, assignments: vec![], configs: vec![] }
 }
 
-fn create(topics: Vec<CreateTopic>) -> Request {
+pub(in crate::metadata) fn create(topics: Vec<CreateTopic>) -> Request {
     Request::CreateTopics(CreateTopics { topics, validate_only: false, placement_start: 0 })
 }
 

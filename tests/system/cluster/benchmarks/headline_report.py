@@ -6,7 +6,7 @@ from benchmarks.busy_disk_runs import Result
 from benchmarks.everyday_report import Row
 
 COLOURS = {"Milena": "#0b62a4", "Kafka": "#e69f00"}
-PANEL_WIDTH, PANEL_HEIGHT, BAR_WIDTH, BAR_HEIGHT = 480, 84, 300, 18
+PANEL_WIDTH, PANEL_HEIGHT, BAR_WIDTH, BAR_HEIGHT = 480, 84, 240, 18
 COLUMNS = 2
 NO_COMPARISON = "No valid comparison"
 

@@ -298,3 +298,21 @@ fn a_transaction_does_not_wait_on_an_idle_connection_that_a_firewall_has_forgott
         assert_eq!(cluster.os().clock.timeout(Duration::from_secs(1), write("later")).await, Some(0));
     });
 }
+
+#[test]
+fn a_broker_whose_name_led_to_another_node_is_not_fenced_when_that_node_stops() {
+    simulate(12, async {
+        simulation::set_step(Duration::from_millis(3));
+        let mut cluster = TestCluster::builder().controllers(1).brokers(2).host_names().start().await;
+        cluster.network().name_addresses("added.test", &[cluster.address(2).ip()]);
+        cluster.add_broker(&[("advertised.listeners", "PLAINTEXT://added.test:9092")]).await;
+        cluster.wait_for_brokers(&[2, 3, 4]).await;
+        sleep(&cluster, 1).await;
+        cluster.network().name_addresses("added.test", &[cluster.address(4).ip()]);
+        create(&cluster, TOPIC, &[4]).await;
+        cluster.kill(2).await;
+        sleep(&cluster, 3).await;
+        let state = cluster.wait_for_partition(TOPIC, 0, "any state", |_| true).await;
+        assert_eq!((state.leader_id, state.leader_epoch), (4, 0));
+    });
+}

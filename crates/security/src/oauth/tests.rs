@@ -296,3 +296,15 @@ fn a_node_starts_whatever_the_provider_responds() {
         assert_eq!(validator.missing_keys(), None);
     }
 }
+
+#[test]
+fn an_empty_key_set_counts_as_missing() {
+    let keys: &str = String::from_utf8(key_set("1", &key())).unwrap().leak();
+    let (url, _) = endpoint(vec![(200, keys), (200, r#"{"keys": []}"#), (200, keys)]);
+    let options = [("sasl.oauthbearer.jwks.endpoint.url", url.as_str())].into_iter().collect();
+    let validator = Validator::load_despite_outage(NOW_MS, &options, &Options::default(), &read_file).unwrap();
+    for is_missing in [true, false] {
+        validator.refresh(NOW_MS, &read_file).unwrap();
+        assert_eq!(validator.missing_keys().is_some(), is_missing);
+    }
+}

@@ -478,3 +478,21 @@ fn open_kept_link(name: &str) {
         assert_eq!((Vec::from_iter(link.held_groups), produce(&pair.target, "a", 1).await), (vec!["g".to_owned()], 19));
     });
 }
+
+#[test]
+fn a_link_does_not_connect_to_the_last_address_of_a_name_that_no_longer_resolves() {
+    simulate(1, async {
+        let source = TestCluster::builder().combined(1).host_names().start().await;
+        let mut pair = Pair { source, target: TestCluster::builder().second_cluster().combined(1).start().await };
+        pair.source.create_topic("a", 1, 1, &[]).await;
+        let (source, target) = (pair.source.address(SOURCE), pair.target.address(TARGET).ip());
+        command(&pair.target, links::create(NAME, &format!("node-{SOURCE}.test:{}", source.port()))).await.unwrap();
+        pair.until("the copy", |link| link.partitions.len() == 1 && is_caught_up(link)).await;
+        pair.target.network().fail_lookups(target);
+        pair.source.kill(SOURCE).await;
+        pair.source.restart(SOURCE).await;
+        pair.target.os().clock.sleep(Duration::from_secs(20)).await;
+        pair.until("the finding", |link| link.findings.iter().any(|finding| finding.message.contains("node-1.test"))).await;
+        assert_eq!(pair.target.network().connections(target, source), []);
+    });
+}

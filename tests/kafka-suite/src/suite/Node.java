@@ -211,8 +211,9 @@ public final class Node {
     Properties options() throws Exception {
         Properties p = new Properties();
         config.originals().forEach((key, value) -> { if (value != null) p.put(key, text(value)); });
-        String jaas = System.getProperty("java.security.auth.login.config");
-        if (jaas != null) p.put("java.security.auth.login.config", jaas);
+        for (String file : List.of("java.security.auth.login.config", "java.security.krb5.conf")) {
+            if (System.getProperty(file) != null) p.put(file, System.getProperty(file));
+        }
         Map<String, String> protocols = new LinkedHashMap<>();
         config.effectiveListenerSecurityProtocolMap().forEach((name, protocol) -> protocols.put(name.value(), protocol.name));
         List<String> superUsers = new ArrayList<>(List.of(p.getProperty("super.users", "").split(";")));

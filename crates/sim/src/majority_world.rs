@@ -17,6 +17,7 @@ use milena_os::entropy::Random;
 use milena_testkit::cluster::Status;
 use milena_testkit::{TestCluster, simulate};
 
+use crate::check::Violation;
 use crate::outcome::Outcome;
 use crate::single_writer::{Checked, TOPIC, Writer, check, reassign};
 use crate::table::Table;
@@ -117,7 +118,9 @@ impl Run {
         self.cluster.disk(added).set_latency(STALL / 9..=STALL / 9);
         reassign(&self.cluster, added, replicas).await;
         // A slow controller keeps the replica on its way into the ISR for longer.
-        self.cluster.disk(self.cluster.ids()[0]).set_latency(STALL / 2..=STALL / 2);
+        if self.random.next_u64().is_multiple_of(2) {
+            self.cluster.disk(self.cluster.ids()[0]).set_latency(STALL / 2..=STALL / 2);
+        }
         let deadline = self.cluster.os().clock.monotonic() + RECOVERY_TIME;
         while !self.isr().contains(&added) && self.cluster.os().clock.monotonic() < deadline {
             self.write_for(PAUSE).await?;
@@ -128,7 +131,7 @@ impl Run {
 
     /// Cuts the power, and starts the first two replicas in [`Run::order`].
     async fn lose_power(&mut self, is_simultaneous: bool) -> Checked {
-        let before = self.published();
+        let before = published(&self.cluster);
         let replicas: Vec<i32> = before.replicas.iter().map(|id| id.get()).collect();
         if is_simultaneous {
             self.cluster.power_off(&self.cluster.ids()).await;
@@ -146,7 +149,7 @@ impl Run {
         }
         self.cluster.os().clock.sleep(RECOVERY_TIME).await;
         let is_due = before.isr.len() == 3 && replicas.len() == 3;
-        check(self.leader().is_some() || !is_due, "two_replicas_suffice", format!("{:?}", self.published()))?;
+        check(self.leader().is_some() || !is_due, "two_replicas_suffice", format!("{:?}", published(&self.cluster)))?;
         match self.leader() {
             Some(leader) => self.writer.records_survive(&self.cluster, leader).await,
             None => Ok(()),
@@ -163,54 +166,63 @@ impl Run {
     }
 
     /// Returns the longest latency.
-    async fn write_for(&mut self, length: Duration) -> Result<Duration, crate::check::Violation> {
+    async fn write_for(&mut self, length: Duration) -> Result<Duration, Violation> {
         let clock = self.cluster.os().clock.clone();
         let end = clock.monotonic() + length;
         let mut slowest = Duration::ZERO;
         while clock.monotonic() < end {
             if let Some(leader) = self.leader().filter(|id| self.cluster.status(*id) == Status::Running) {
-                let latency = self.writer.write(&self.cluster, leader, 4 * STALL).await;
+                let latency = tokio::select! {
+                    biased;
+                    latency = self.writer.write(&self.cluster, leader, 4 * STALL) => latency,
+                    violation = watch_holders(&self.cluster) => return Err(violation),
+                };
                 slowest = slowest.max(latency.unwrap_or(RECOVERY_TIME));
             }
-            self.check_holders()?;
+            check_holders(&self.cluster)?;
             clock.sleep(PAUSE).await;
         }
         Ok(slowest)
     }
 
-    fn check_holders(&self) -> Checked {
-        let ends = |id: i32| {
-            self.cluster.inspect(id, |server| {
-                let hosted = server.broker().partitions.hosted();
-                let replica = hosted.by_name(TOPIC)?.partition(PartitionIndex(0))?;
-                Some((id, replica.durable_end(), replica.high_watermark()))
-            })?
-        };
-        let replicas: Vec<(i32, Offset, Offset)> = self.cluster.broker_ids().into_iter().filter_map(ends).collect();
-        let committed = replicas.iter().map(|(_, _, high_watermark)| *high_watermark).max().unwrap_or_default();
-        let published = self.published();
-        let lacking = replicas.iter().filter(|(id, durable, _)| published.is_holder(BrokerId(*id)) && *durable < committed);
-        check(lacking.count() <= 1, "one_holder_lacks_at_most", format!("durable ends and high watermarks {replicas:?} in {published:?}"))
-    }
-
-    /// The newest state that a running broker knows.
-    fn published(&self) -> Arc<Partition> {
-        let of_broker = |id| self.cluster.inspect(id, |server| server.broker().image().partition(TOPIC, PartitionIndex(0)).cloned())?;
-        self.cluster
-            .broker_ids()
-            .into_iter()
-            .filter_map(of_broker)
-            .max_by_key(|partition| partition.epoch)
-            .expect("a broker knows the topic")
-    }
-
     fn isr(&self) -> Vec<i32> {
-        self.published().isr.iter().map(|id| id.get()).collect()
+        published(&self.cluster).isr.iter().map(|id| id.get()).collect()
     }
 
     fn leader(&self) -> Option<i32> {
-        self.published().leader.map(BrokerId::get)
+        published(&self.cluster).leader.map(BrokerId::get)
     }
+}
+
+/// Checks the holders while a write waits, because its acknowledgement ends the states in which two of them lag.
+async fn watch_holders(cluster: &TestCluster) -> Violation {
+    loop {
+        if let Err(violation) = check_holders(cluster) {
+            return violation;
+        }
+        cluster.os().clock.sleep(PAUSE / 4).await;
+    }
+}
+
+fn check_holders(cluster: &TestCluster) -> Checked {
+    let ends = |id: i32| {
+        cluster.inspect(id, |server| {
+            let hosted = server.broker().partitions.hosted();
+            let replica = hosted.by_name(TOPIC)?.partition(PartitionIndex(0))?;
+            Some((id, replica.durable_end(), replica.high_watermark()))
+        })?
+    };
+    let replicas: Vec<(i32, Offset, Offset)> = cluster.broker_ids().into_iter().filter_map(ends).collect();
+    let committed = replicas.iter().map(|(_, _, high_watermark)| *high_watermark).max().unwrap_or_default();
+    let published = published(cluster);
+    let lacking = replicas.iter().filter(|(id, durable, _)| published.is_holder(BrokerId(*id)) && *durable < committed);
+    check(lacking.count() <= 1, "one_holder_lacks_at_most", format!("durable ends and high watermarks {replicas:?} in {published:?}"))
+}
+
+/// The newest state that a running broker knows.
+fn published(cluster: &TestCluster) -> Arc<Partition> {
+    let of_broker = |id| cluster.inspect(id, |server| server.broker().image().partition(TOPIC, PartitionIndex(0)).cloned())?;
+    cluster.broker_ids().into_iter().filter_map(of_broker).max_by_key(|partition| partition.epoch).expect("a broker knows the topic")
 }
 
 #[cfg(test)]

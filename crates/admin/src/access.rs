@@ -1,10 +1,11 @@
-//! Asks a broker who the caller is, and what its ACLs can match.
+//! Asks a broker who the caller is, what its ACLs can match, and what the caller may do.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use milena_client::ErrorCode;
-use milena_client::admin::Admin;
+use milena_client::admin::{Acl, AclOperation, AclPatternType, AclPermissionType, AclResource, Admin};
+use milena_config::acl::decision::{Operation, Requester, Rule};
 use serde::{Deserialize, Serialize};
 
 use crate::extension::{Error, Request, Response, call_broker};
@@ -13,6 +14,9 @@ use crate::extension::{Error, Request, Response, call_broker};
 const MILENA_SUBNETS: (&str, i16) = ("milena.access.version", 1);
 /// Kafka enforces them from 4.4-IV1 on (KIP-1276).
 const KAFKA_SUBNETS: (&str, i16) = ("metadata.version", 32);
+
+/// The most topics in one request for [`topic_operations`].
+pub const TOPICS_PER_REQUEST: usize = 1000;
 
 /// One broker's access control, as it applies to the caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +41,7 @@ pub struct Access {
     /// Why a new subnet would be stored without effect. Empty unless the caller may describe the cluster, like the next two.
     pub subnet_obstacle: Option<String>,
     pub super_users: BTreeSet<String>,
-    /// The principals of the SCRAM users that this broker logs in as.
+    /// The principals of the users that this broker, its registry and its HTTP proxy log in as.
     pub node_logins: BTreeSet<String>,
 }
 
@@ -50,6 +54,40 @@ pub async fn describe(admin: &Admin, broker: Option<i32>) -> Result<Option<Acces
         Err(Error::Refused { code, .. }) if code == ErrorCode::InvalidRequest.code() => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// For each of `topics`, the operations that the caller could perform from `address`. The topics need not exist, and the broker records
+/// no denial. `None` from Kafka, and from releases before 0.11.0.
+pub async fn topic_operations(admin: &Admin, address: IpAddr, topics: &[String]) -> Result<Option<Vec<Vec<AclOperation>>>, Error> {
+    let known = |codes: Vec<i8>| codes.into_iter().filter_map(AclOperation::from_wire).collect();
+    match call_broker(admin, None, &Request::DescribeTopicAccess { address, topics: topics.to_vec() }).await {
+        Ok(Response::TopicAccess(codes)) if codes.len() == topics.len() => Ok(Some(codes.into_iter().map(known).collect())),
+        Ok(_) => Err(Error::InvalidResponse),
+        Err(Error::Unsupported) => Ok(None),
+        Err(Error::Refused { code, .. }) if code == ErrorCode::InvalidRequest.code() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether `acls` allow the operation on a resource with a literal name, as a broker would decide.
+pub fn allows<'a>(
+    acls: impl IntoIterator<Item = &'a Acl>,
+    requester: &Requester<'_>,
+    operation: AclOperation,
+    resource: &AclResource,
+) -> bool {
+    let applies = |pattern: &AclResource| match pattern.pattern {
+        AclPatternType::Prefixed => resource.name.starts_with(&pattern.name),
+        _ => pattern.name == "*" || pattern.name == resource.name,
+    };
+    let rule = |acl: &'a Acl| Rule {
+        principal: &acl.principal,
+        host: &acl.host,
+        operation: Operation(acl.operation.to_wire()),
+        is_denial: acl.permission != AclPermissionType::Allow,
+    };
+    let applicable = acls.into_iter().filter(|acl| acl.resource.kind == resource.kind && applies(&acl.resource));
+    requester.may(Operation(operation.to_wire()), applicable.map(|acl| [rule(acl)]))
 }
 
 /// Whether the cluster, which may be Kafka, enforces the subnets in its ACLs.

@@ -2,6 +2,7 @@
 //!
 //! They travel as JSON in a tagged field of an empty CreateTopics request, and the broker uses the same types.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use milena_client::ErrorCode;
@@ -55,6 +56,8 @@ pub enum Request {
     DescribeOrigin { topic_id: [u8; 16] },
     /// One step of a live seek, for the group's coordinator. Needs Read on the group and on each topic.
     Seek(SeekRequest),
+    /// Asks what the caller could do with each topic if it connected from `address`. Needs no permission, and grants none.
+    DescribeTopicAccess { address: IpAddr, topics: Vec<String> },
 }
 
 /// The broker's response to a [`Request`].
@@ -81,6 +84,8 @@ pub enum Response {
     Origin(Origin),
     Access(Access),
     Seek(SeekStatus),
+    /// The numbers of the allowed operations, for each topic of the request.
+    TopicAccess(Vec<Vec<i8>>),
 }
 
 /// Why a request has no result.

@@ -2,6 +2,8 @@
 //!
 //! Source: KIP-1276.
 
+pub mod decision;
+
 use std::net::IpAddr;
 
 use crate::subnet::{Subnet, SubnetError};

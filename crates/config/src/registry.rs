@@ -90,6 +90,9 @@ pub fn properties(settings: &Settings) -> Properties {
         let name = key.row.name;
         settings.optional(key).into_iter().filter(|text| !text.is_empty()).for_each(|text| properties.set(name, text));
     }
+    if settings.get(broker::REGISTRY_RESTRICT_REGISTRATION) {
+        properties.set(broker::REGISTRY_RESTRICT_REGISTRATION.row.name, "true");
+    }
     let factor = settings.optional(broker::REGISTRY_TOPIC_REPLICATION_FACTOR);
     let factor = factor.unwrap_or_else(|| settings.get(broker::OFFSETS_TOPIC_REPLICATION_FACTOR));
     properties.set(broker::REGISTRY_TOPIC_REPLICATION_FACTOR.row.name, factor.to_string());

@@ -1,10 +1,6 @@
 //! Decides whether a principal may perform an operation on a resource, by the rules of Kafka's StandardAuthorizer.
 //!
-//! 1. A super user may do everything.
-//! 2. A matching DENY beats every ALLOW.
-//! 3. An ALLOW of Read, Write, Delete or Alter implies Describe, and one of AlterConfigs implies DescribeConfigs. A DENY implies nothing.
-//! 4. `allow.everyone.if.no.acl.found` decides about a resource that no ACL applies to, whatever the ACL's principal or operation.
-//! 5. An ACL for one of the client's groups counts like one for the client.
+//! A super user may do everything. For any other client, this module finds the ACLs of the resource, and `config/acl/decision` decides.
 //!
 //! Deliberately not here: which operation an API needs, and logging (`broker/api/access`).
 //!
@@ -13,13 +9,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use milena_config::acl::{AclSupport, GROUP_PREFIX};
+use milena_config::acl::decision::{Operation, Requester, Rule, group_principal};
 use milena_config::broker_config::AuthorizerConfig;
 use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};
 
 use crate::metadata::{Acl, Acls, CLUSTER_NAME};
-
-const ANY_PRINCIPAL: &str = "User:*";
 
 /// What an operation is performed on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,24 +78,15 @@ impl Subject {
     /// The same client as a member of the identity provider's groups with these names.
     #[must_use]
     pub fn in_groups(self, names: &[String]) -> Self {
-        Self { groups: names.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect(), ..self }
+        Self { groups: names.iter().map(|name| group_principal(name)).collect(), ..self }
     }
 
     /// Whether `acls` allow the operation.
     pub fn may(&self, acls: &Acls, operation: AclOperation, resource: Resource<'_>) -> bool {
-        let (mut has_acls, mut is_allowed) = (false, false);
-        for pattern in acls.of_resource(resource.kind, resource.name) {
-            has_acls = true;
-            for acl in self.principals().flat_map(|principal| pattern.of_principal(principal)) {
-                if self.is_covered_by(acls, acl, operation) {
-                    if acl.permission == AclPermissionType::Deny {
-                        return false;
-                    }
-                    is_allowed = true;
-                }
-            }
-        }
-        if has_acls { is_allowed } else { self.allow_if_no_acl }
+        let requester = self.requester(acls);
+        let patterns = acls.of_resource(resource.kind, resource.name);
+        let own = patterns.map(|pattern| requester.principals().flat_map(move |principal| pattern.of_principal(principal)).map(rule));
+        requester.may(Operation(operation.to_wire()), own)
     }
 
     /// Whether `acls` allow the operation on at least one resource of a type, existing or not. This scans the ACLs of that type.
@@ -111,26 +96,30 @@ impl Subject {
         if self.may(acls, operation, Resource { kind, name: UNNAMED }) {
             return true;
         }
-        let own = acls.of_type(kind).flat_map(|pattern| self.principals().flat_map(move |principal| pattern.of_principal(principal)));
-        own.filter(|acl| acl.permission == AclPermissionType::Allow && self.is_covered_by(acls, acl, operation)).any(|acl| {
+        let requester = self.requester(acls);
+        let own = acls.of_type(kind).flat_map(|pattern| requester.principals().flat_map(move |principal| pattern.of_principal(principal)));
+        let wanted = Operation(operation.to_wire());
+        own.filter(|acl| acl.permission == AclPermissionType::Allow && requester.is_covered_by(&rule(acl), wanted)).any(|acl| {
             // A literal DENY does not cancel a prefixed ALLOW of the same name.
             let suffix = if acl.pattern_type == AclPatternType::Prefixed { UNNAMED } else { "" };
             self.may(acls, operation, Resource { kind, name: &format!("{}{suffix}", acl.resource_name) })
         })
     }
 
-    /// The principals whose ACLs apply.
-    fn principals(&self) -> impl Iterator<Item = &str> {
-        [&*self.principal, ANY_PRINCIPAL].into_iter().chain(self.groups.iter().map(String::as_str))
+    fn requester(&self, acls: &Acls) -> Requester<'_> {
+        Requester {
+            principal: &self.principal,
+            groups: &self.groups,
+            address: self.host,
+            enforces_subnets: acls.enforces_subnets(),
+            allows_without_acl: self.allow_if_no_acl,
+        }
     }
+}
 
-    fn is_covered_by(&self, acls: &Acls, acl: &Acl, operation: AclOperation) -> bool {
-        use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-        let is_implied = matches!((acl.operation, operation), (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs));
-        let has_operation = acl.operation == All || acl.operation == operation || is_implied && acl.permission == AclPermissionType::Allow;
-        let support = AclSupport { subnets: acls.enforces_subnets(), groups: true };
-        has_operation && support.matches_host(&acl.host, self.host)
-    }
+fn rule(acl: &Acl) -> Rule<'_> {
+    let is_denial = acl.permission == AclPermissionType::Deny;
+    Rule { principal: &acl.principal, host: &acl.host, operation: Operation(acl.operation.to_wire()), is_denial }
 }
 
 #[cfg(test)]

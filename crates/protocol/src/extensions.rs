@@ -136,6 +136,11 @@ const TOPIC_REQUESTS: &[Request] = &[
     ),
     request("describe_origin", "Says whether a cluster link has created a topic, and how that link has ended", "Describe on the topic"),
     request("seek", "Withholds partitions from a group's members, and replaces their offsets", "Read on the group and on each topic"),
+    request(
+        "describe_topic_access",
+        "Says what the caller could do with up to 1,000 topics from a given address, for the registry",
+        "None",
+    ),
 ];
 
 const STORAGE_REQUESTS: &[Request] = &[

@@ -1,32 +1,34 @@
 //! Permissions: what a user may do with the topic that a subject belongs to.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeSet, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
 
-use milena_client::admin::{AclOperation, Admin};
+use milena_client::admin::AclOperation;
 
 use crate::certificate_login::Grants;
-use crate::failure::{Code, Result};
-use crate::{lock, subject};
+use crate::cluster_login::ClusterLogin;
+use crate::failure::{Code, Failure, Result};
+use crate::subject;
 
-const MAX_CACHED_TOPICS: usize = 10_000;
-const TOPICS_PER_REQUEST: usize = 1000;
 const MAX_TOPIC_BYTES: usize = 249;
 /// The cluster reports no reasons. But if it allows a topic with this suffix and not the topic itself, a wildcard or a prefix allows
 /// both, so an ACL denies the topic.
 const PROBE_SUFFIX: &str = "0milena0";
 
+/// The user of one request.
 pub(crate) struct Session {
     pub(crate) user: String,
+    /// The client's address, which decides about the ACLs that name a host.
+    address: IpAddr,
     authority: Authority,
     registry_topic: Arc<str>,
-    operations: Mutex<HashMap<String, Vec<AclOperation>>>,
 }
 
 /// What decides a user's permissions.
 pub(crate) enum Authority {
     /// The cluster, on the user's own connection.
-    Cluster(Admin),
+    Cluster(Arc<ClusterLogin>),
     Acls(Grants),
 }
 
@@ -39,19 +41,25 @@ struct Topics {
 }
 
 impl Session {
-    pub(crate) fn new(user: String, authority: Authority, registry_topic: Arc<str>) -> Self {
-        Self { user, authority, registry_topic, operations: Mutex::default() }
+    pub(crate) fn new(authority: Authority, address: IpAddr, registry_topic: Arc<str>) -> Self {
+        let user = match &authority {
+            Authority::Cluster(login) => login.user.clone(),
+            Authority::Acls(grants) => grants.user.clone(),
+        };
+        Self { user, address: address.to_canonical(), authority, registry_topic }
     }
 
-    /// Fails unless the user has `operation` on the topic of `scope`, which is a subject or a context.
-    pub(crate) async fn require(&self, operation: AclOperation, scope: &str) -> Result<()> {
-        if !self.allowed(operation, &[scope.to_owned()]).await?.is_empty() {
-            return Ok(());
-        }
+    /// Whether the user has `operation` on the topic of `scope`, which is a subject or a context.
+    pub(crate) async fn may(&self, operation: AclOperation, scope: &str) -> Result<bool> {
+        Ok(!self.allowed(operation, &[scope.to_owned()]).await?.is_empty())
+    }
+
+    /// Logs that the user lacks `operation` on the topic of `scope`.
+    pub(crate) fn deny(&self, operation: AclOperation, scope: &str) -> Failure {
         let (user, topics) = (&self.user, Topics::of(scope, &self.registry_topic));
         let topic = topics.of_records.unwrap_or(topics.own);
-        tracing::info!(?user, ?operation, topic, "registry_access_denied");
-        Err(Code::Forbidden.because(format_args!("User {user} is denied: this request needs {operation:?} on the topic {topic}")))
+        tracing::info!(?user, ?operation, topic, address = %self.address, "registry_access_denied");
+        Code::Forbidden.because(format_args!("User {user} is denied: this request needs {operation:?} on the topic {topic}"))
     }
 
     /// Those of `scopes` on whose topic the user has `operation`.
@@ -62,26 +70,10 @@ impl Session {
     }
 
     async fn granted(&self, operation: AclOperation, topics: BTreeSet<String>) -> Result<HashSet<String>> {
-        let admin = match &self.authority {
-            Authority::Cluster(admin) => admin,
-            Authority::Acls(grants) => return Ok(topics.into_iter().filter(|topic| grants.allows(operation, topic)).collect()),
-        };
-        let (mut granted, mut unknown) = (HashSet::new(), Vec::new());
-        for topic in topics {
-            match lock(&self.operations).get(&topic) {
-                Some(operations) => granted.extend(operations.contains(&operation).then_some(topic)),
-                None => unknown.push(topic),
-            }
+        match &self.authority {
+            Authority::Cluster(login) => login.granted(self.address, operation, topics).await,
+            Authority::Acls(grants) => Ok(topics.into_iter().filter(|topic| grants.allows(self.address, operation, topic)).collect()),
         }
-        for names in unknown.chunks(TOPICS_PER_REQUEST) {
-            let found = admin.topic_operations(names).await?;
-            granted.extend(found.iter().filter(|(_, operations)| operations.contains(&operation)).map(|(topic, _)| topic.clone()));
-            let mut cached = lock(&self.operations);
-            if cached.len() < MAX_CACHED_TOPICS {
-                cached.extend(found);
-            }
-        }
-        Ok(granted)
     }
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_client::ErrorCode;
-use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPermissionType, AclResourceType, Admin};
-use milena_config::acl::{AclSupport, is_subnet};
+use milena_client::admin::{Acl, AclFilter, AclOperation, AclResource, AclResourceType, Admin};
+use milena_config::acl::decision::Requester;
+use milena_config::acl::is_subnet;
 use milena_gateway::Certificate;
 use milena_http::server::PeerCertificate;
 use tokio::sync::Mutex;
 
-use crate::access::{Authority, Session};
 use crate::failure::{Code, Result};
 
 /// A changed ACL takes effect after at most this time.
@@ -25,7 +25,7 @@ type TopicAcls = Option<Arc<Rules>>;
 struct Rules {
     /// The ACLs on topics.
     acls: Vec<Acl>,
-    support: AclSupport,
+    enforces_subnets: bool,
 }
 
 pub(crate) struct CertificateLogins {
@@ -33,25 +33,24 @@ pub(crate) struct CertificateLogins {
     /// With the registry's own identity.
     admin: Admin,
     super_users: Vec<String>,
-    registry_topic: Arc<str>,
     /// With the time at which it expires.
     cached: Mutex<Option<(Result<TopicAcls>, Instant)>>,
 }
 
-/// What one principal may do from one address.
+/// What one user may do.
 pub(crate) struct Grants {
+    pub(crate) user: String,
     principal: String,
-    address: IpAddr,
     /// `None` if everything is allowed.
     acls: TopicAcls,
 }
 
 impl CertificateLogins {
-    pub(crate) fn new(listener: Certificate, admin: Admin, super_users: Vec<String>, registry_topic: &str) -> Self {
-        Self { listener, admin, super_users, registry_topic: registry_topic.into(), cached: Mutex::default() }
+    pub(crate) fn new(listener: Certificate, admin: Admin, super_users: Vec<String>) -> Self {
+        Self { listener, admin, super_users, cached: Mutex::default() }
     }
 
-    pub(crate) async fn authenticate(&self, certificate: Option<&PeerCertificate>, address: IpAddr) -> Result<Arc<Session>> {
+    pub(crate) async fn authenticate(&self, certificate: Option<&PeerCertificate>) -> Result<Grants> {
         let certificate = certificate.ok_or_else(|| Code::Unauthenticated.because("Present a client certificate"))?;
         let user = self.listener.user_of(&certificate.0).map_err(|error| {
             tracing::info!(%error, "registry_login_failed");
@@ -59,8 +58,7 @@ impl CertificateLogins {
         })?;
         let principal = format!("User:{user}");
         let acls = if self.super_users.contains(&principal) { None } else { self.topic_acls().await? };
-        let grants = Grants { principal, address: address.to_canonical(), acls };
-        Ok(Arc::new(Session::new(user, Authority::Acls(grants), Arc::clone(&self.registry_topic))))
+        Ok(Grants { user, principal, acls })
     }
 
     async fn topic_acls(&self) -> Result<TopicAcls> {
@@ -83,43 +81,17 @@ impl CertificateLogins {
         let mut acls = self.admin.describe_acls(&AclFilter::any()).await?;
         acls.retain(|acl| acl.resource.kind == AclResourceType::Topic);
         let subnets = acls.iter().any(|acl| is_subnet(&acl.host)) && milena_admin::access::enforces_subnets(&self.admin).await?;
-        Ok(Rules { acls, support: AclSupport { subnets, groups: false } })
+        Ok(Rules { acls, enforces_subnets: subnets })
     }
 }
 
 impl Grants {
-    /// As for a password: the cluster reports no operations on a topic that the user may not describe.
-    pub(crate) fn allows(&self, operation: AclOperation, topic: &str) -> bool {
-        self.authorizes(AclOperation::Describe, topic) && self.authorizes(operation, topic)
-    }
-
-    /// As Kafka's authorizer decides without `allow.everyone.if.no.acl.found`: a denial wins, and an ACL must allow it.
-    fn authorizes(&self, operation: AclOperation, topic: &str) -> bool {
+    /// As for a password, every operation also needs Describe. `allow.everyone.if.no.acl.found` does not apply.
+    pub(crate) fn allows(&self, address: IpAddr, operation: AclOperation, topic: &str) -> bool {
         let Some(rules) = &self.acls else { return true };
-        let mut is_allowed = false;
-        for acl in rules.acls.iter().filter(|acl| self.applies(rules.support, acl, topic)) {
-            let is_named = acl.operation == operation || acl.operation == AclOperation::All;
-            match acl.permission {
-                AclPermissionType::Allow => is_allowed |= is_named || implies(acl.operation, operation),
-                _ if is_named => return false,
-                _ => {}
-            }
-        }
-        is_allowed
+        let enforces_subnets = rules.enforces_subnets;
+        let requester = Requester { principal: &self.principal, groups: &[], address, enforces_subnets, allows_without_acl: false };
+        let topic = AclResource::literal(AclResourceType::Topic, topic);
+        [AclOperation::Describe, operation].into_iter().all(|it| milena_admin::access::allows(&rules.acls, &requester, it, &topic))
     }
-
-    fn applies(&self, support: AclSupport, acl: &Acl, topic: &str) -> bool {
-        let name = acl.resource.name.as_str();
-        let is_topic = match acl.resource.pattern {
-            AclPatternType::Prefixed => topic.starts_with(name),
-            _ => name == "*" || name == topic,
-        };
-        let is_host = support.matches_host(&acl.host, self.address);
-        is_topic && is_host && (acl.principal == "User:*" || acl.principal == self.principal)
-    }
-}
-
-fn implies(granted: AclOperation, wanted: AclOperation) -> bool {
-    use AclOperation::{Alter, Delete, Describe, Read, Write};
-    wanted == Describe && matches!(granted, Read | Write | Delete | Alter)
 }

@@ -40,6 +40,7 @@ pub(crate) enum Code {
     Referenced = 42206,
     InvalidSubject = 42208,
     TooLarge = 42209,
+    ContextNotEmpty = 42211,
     Store = 50001,
     Timeout = 50002,
 }

@@ -12,11 +12,12 @@
 //!   memory while the cluster is unreachable; "not found" is never served that way (`api`).
 //! - R5: a new schema never gets the GUID of another one (`rules/guids`).
 //!
-//! Reading order: `record`, `state`, `rules`, `store`, `api`, `certificate_login`, `access`, `validation`.
+//! Reading order: `record`, `state`, `rules`, `store`, `api`, `cluster_login`, `certificate_login`, `access`, `validation`.
 
 mod access;
 mod api;
 mod certificate_login;
+mod cluster_login;
 mod failure;
 mod health;
 mod metrics;
@@ -31,15 +32,15 @@ mod validation;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use milena_client::admin::Admin;
+use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 pub use milena_gateway::StartError;
 use milena_gateway::{Caller, CallerConnection, Certificate, Logins, Port};
 use milena_security::ConfigError;
 use tokio::sync::Semaphore;
 
-use self::access::{Authority, Session};
 use self::certificate_login::CertificateLogins;
+use self::cluster_login::{ClusterLogin, Fallback};
 use self::metrics::Metrics;
 use self::parsed::{ParsedCache, Purpose};
 use self::settings::Settings;
@@ -61,8 +62,12 @@ struct App {
     audit: milena_admin::audit::Reporter,
     parsed: ParsedCache,
     default_level: rules::Level,
+    /// What a new version needs on its subject's topic.
+    registration: AclOperation,
+    /// The name of the registry's topic.
+    topic: Arc<str>,
     /// Without either kind of login, everyone may do everything.
-    logins: Option<Logins<Session>>,
+    logins: Option<Logins<ClusterLogin>>,
     certificate_logins: Option<CertificateLogins>,
     certificate: Option<Certificate>,
     metrics: Metrics,
@@ -112,11 +117,9 @@ impl Registry {
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
         let audit = milena_admin::audit::Reporter::new(store.admin(), "registry", false);
-        let logins = settings.login.map(|login| logins(login, bootstrap_servers, &settings.topic));
+        let logins = settings.login.map(|login| logins(login, bootstrap_servers));
         let certificate_logins = match settings.certificate_login.zip(settings.tls.clone()) {
-            Some((login, listener)) => {
-                Some(CertificateLogins::new(listener, Admin::new(settings.client)?, login.super_users, &settings.topic))
-            }
+            Some((login, listener)) => Some(CertificateLogins::new(listener, Admin::new(settings.client)?, login.super_users)),
             None => None,
         };
         let app = Arc::new(App {
@@ -124,6 +127,8 @@ impl Registry {
             audit,
             parsed: ParsedCache::new(Purpose::Requests),
             default_level: settings.default_level,
+            registration: settings.registration,
+            topic: settings.topic.into(),
             logins,
             certificate_logins,
             certificate: settings.tls,
@@ -144,10 +149,10 @@ impl Registry {
     }
 }
 
-fn logins(mut connection: CallerConnection, bootstrap_servers: &str, registry_topic: &str) -> Logins<Session> {
+fn logins(mut connection: CallerConnection, bootstrap_servers: &str) -> Logins<ClusterLogin> {
     connection.client = connection.client.connection_only();
-    let topic = Arc::<str>::from(registry_topic);
-    let open = move |caller: Caller| Session::new(caller.identity.name().to_owned(), Authority::Cluster(caller.admin), Arc::clone(&topic));
+    let fallback = Arc::<Fallback>::default();
+    let open = move |caller: Caller| ClusterLogin::new(caller, Arc::clone(&fallback));
     Logins::new(connection, bootstrap_servers, open, |user, error| tracing::info!(?user, ?error, "registry_login_failed"))
 }
 

@@ -8,6 +8,7 @@
 //! | `CLEAR_SUBJECT` | subject | Erases the soft-deleted versions. Only read. |
 //! | `CONTEXT` | tenant, context | The same two |
 //! | `NOOP` | subject `__milena.erased:CONTEXT:ID` | [`ErasedValue`]. Other registries ignore a `NOOP`. |
+//! | `NOOP` | subject `__milena.deleted-context:CONTEXT` | An empty object |
 //! | `NOOP` | subject `__milena.truncation` | [`TruncationValue`] |
 //! | `NOOP` | subject `__milena.discarded:OFFSET` | The value of a `SCHEMA` record that reused an ID. Only written. |
 //!
@@ -20,6 +21,7 @@ use serde_json::Value;
 use crate::subject;
 
 pub(crate) const ERASED_PREFIX: &str = "__milena.erased:";
+pub(crate) const DELETED_CONTEXT_PREFIX: &str = "__milena.deleted-context:";
 pub(crate) const TRUNCATION_SUBJECT: &str = "__milena.truncation";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,6 +130,10 @@ impl Record {
         let name = subject::name_of(prefix);
         let key = Key { tenant: Some("default".to_owned()), context: Some(name.to_owned()), ..Key::of_scope("CONTEXT", "") };
         Self::new(&key, &serde_json::json!({ "tenant": "default", "context": name }))
+    }
+
+    pub(crate) fn deleted_context(prefix: &str) -> Self {
+        Self::new(&Key::of_scope("NOOP", &format!("{DELETED_CONTEXT_PREFIX}{}", subject::name_of(prefix))), &serde_json::json!({}))
     }
 
     pub(crate) fn discarded(offset: i64, value: &[u8]) -> Self {

@@ -4,21 +4,22 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use milena_client::ClientConfig;
-use milena_client::admin::Admin;
+use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
 use milena_gateway::{CallerConnection, Certificate, Security};
 use milena_security::Options;
 
 use crate::StartError;
-use crate::rules::Level;
+use crate::rules::{Level, parse_level};
 
 const AUTHENTICATION: &str = "registry.authentication";
 const LEVEL: &str = "registry.compatibility.level";
 const TOPIC: &str = "registry.topic";
 const REPLICATION_FACTOR: &str = "registry.topic.replication.factor";
 const SUPER_USERS: &str = "registry.super.users";
-const OPTIONS: [&str; 6] = ["registry.listener", AUTHENTICATION, SUPER_USERS, LEVEL, TOPIC, REPLICATION_FACTOR];
+pub(crate) const RESTRICT_REGISTRATION: &str = "registry.restrict.registration";
+const OPTIONS: [&str; 7] = ["registry.listener", AUTHENTICATION, SUPER_USERS, RESTRICT_REGISTRATION, LEVEL, TOPIC, REPLICATION_FACTOR];
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -30,6 +31,8 @@ pub(crate) struct Settings {
     pub(crate) topic: String,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) default_level: Level,
+    /// What a new version needs on its subject's topic.
+    pub(crate) registration: AclOperation,
 }
 
 pub(crate) struct CertificateLogin {
@@ -69,16 +72,18 @@ impl Settings {
         let tls = (tls != Options::default()).then(|| Certificate::load(tls)).transpose();
         let factor =
             |text: &str| text.parse().ok().filter(|factor| *factor > 0).ok_or_else(|| invalid(REPLICATION_FACTOR, "expected 1 or more"));
+        let login = login(passwords, &connection)?;
         let settings = Self {
+            registration: registration(options.get(RESTRICT_REGISTRATION), login.is_some() || certificate_login.is_some())?,
             client: connection.iter().try_fold(default_client(), |client, (name, value)| client.set(name, value))?,
-            login: login(passwords, &connection)?,
+            login,
             certificate_login,
             tls: tls.map_err(|error| invalid("registry.ssl.*", error))?,
             topic: options.get(TOPIC).unwrap_or("_schemas").to_owned(),
             replication_factor: options.get(REPLICATION_FACTOR).map(factor).transpose()?,
             default_level: options
                 .get(LEVEL)
-                .map_or(Ok(Level::BACKWARD), |name| Level::parse(name).map_err(|error| invalid(LEVEL, error.message)))?,
+                .map_or(Ok(Level::BACKWARD), |name| parse_level(name).map_err(|error| invalid(LEVEL, error.message)))?,
         };
         // Creating a client reads its stores and credentials, so that a mistake in them fails now. It does not connect.
         Admin::new(settings.client.clone().bootstrap_servers("localhost:0")).map_err(|error| {
@@ -90,6 +95,15 @@ impl Settings {
 
 fn default_client() -> ClientConfig {
     ClientConfig::default().client_id("milena-registry").api_timeout(API_TIMEOUT).request_timeout(REQUEST_TIMEOUT)
+}
+
+fn registration(option: Option<&str>, has_logins: bool) -> Result<AclOperation, StartError> {
+    let is_restricted = option.map_or(Ok(false), milena_config::property::boolean);
+    match is_restricted.map_err(|_| invalid(RESTRICT_REGISTRATION, "expected true or false"))? {
+        false => Ok(AclOperation::Write),
+        true if has_logins => Ok(AclOperation::AlterConfigs),
+        true => Err(invalid(RESTRICT_REGISTRATION, "without logins, everyone may register; see registry.authentication")),
+    }
 }
 
 fn certificate_login(is_enabled: bool, super_users: Option<&str>, tls: &Options) -> Result<Option<CertificateLogin>, StartError> {
@@ -152,6 +166,8 @@ mod tests {
             ("security.protocol=SSL\nssl.keystore.location=k", "registry.authentication: without SASL"),
             ("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN", "registry.client.*"),
             ("registry.ssl.keystore.location=/nonexistent", "registry.ssl.*"),
+            ("registry.restrict.registration=yes", "registry.restrict.registration: expected true or false"),
+            ("registry.restrict.registration=true", "registry.restrict.registration: without logins"),
             ("registry.compatibility.level=ALL", "registry.compatibility.level"),
         ] {
             let error = Settings::load(&Properties::parse(text.as_bytes()).unwrap()).err().unwrap().to_string();

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::parsed::{self, Fingerprints};
-use crate::record::{ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue, TRUNCATION_SUBJECT, TruncationValue};
+use crate::record::{DELETED_CONTEXT_PREFIX, ERASED_PREFIX, ErasedValue, Key, Record, SchemaValue, TRUNCATION_SUBJECT, TruncationValue};
 use crate::subject::{self, context_of};
 
 /// A config or mode, with the members that its record has.
@@ -54,6 +54,8 @@ pub(crate) struct Context {
     pub(crate) erased: Map<i32, Guid>,
     /// Those of them that have no record of their own yet, because another registry erased them.
     pub(crate) unrecorded: Set<i32>,
+    /// Then it is listed only while it has subjects.
+    pub(crate) was_deleted: bool,
 }
 
 #[derive(Clone)]
@@ -254,6 +256,9 @@ impl State {
             ("NOOP", Some(value)) if scope == TRUNCATION_SUBJECT => {
                 self.truncation = serde_json::from_slice(value)?;
                 self.truncation_offset = Some(offset);
+            }
+            ("NOOP", Some(_)) if let Some(name) = scope.strip_prefix(DELETED_CONTEXT_PREFIX) => {
+                self.context(&subject::prefix_of(name)).was_deleted = true;
             }
             ("NOOP", Some(value)) if scope.starts_with(ERASED_PREFIX) => {
                 let erased: ErasedValue = serde_json::from_slice(value)?;

@@ -32,6 +32,8 @@ pub mod file;
 pub mod json;
 mod json_schema;
 #[doc(hidden)]
+pub mod level;
+#[doc(hidden)]
 pub mod proto_file;
 mod protobuf;
 mod references;

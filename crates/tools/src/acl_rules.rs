@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_admin::access::{self, Access};
 use milena_client::admin::{Acl, AclOperation, AclPatternType, AclPermissionType, AclResource, AclResourceType, Admin};
+use milena_config::acl::decision::{Requester, group_principal};
 use milena_config::acl::{AclSupport, GROUP_PREFIX, NoEffect};
 use milena_support::CollectByInsert;
 
@@ -120,29 +121,16 @@ impl Rules {
 
     /// Whether `acls` would let the caller perform an operation, by the rules of the broker's authorizer. `None` if the caller is unknown.
     pub(crate) fn caller_may(&self, acls: &BTreeSet<Acl>, operation: AclOperation, resource: &AclResource) -> Option<bool> {
-        use AclOperation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let access = self.access.as_ref()?;
-        let address = access.address?;
-        let applicable: Vec<&Acl> = acls.iter().filter(|acl| covers(&acl.resource, resource)).collect();
-        if access.is_unrestricted || applicable.is_empty() {
-            return Some(access.is_unrestricted || access.allows_without_acl);
-        }
-        let support = AclSupport { subnets: self.enforces_subnets || access.subnet_obstacle.is_none(), groups: true };
-        let is_member =
-            |acl: &Acl| acl.principal.strip_prefix(GROUP_PREFIX).is_some_and(|name| access.groups.iter().any(|own| own == name));
-        let is_named = |acl: &Acl| acl.principal == access.principal || acl.principal == "User:*" || is_member(acl);
-        let mut is_allowed = false;
-        for acl in applicable.into_iter().filter(|acl| is_named(acl) && support.matches_host(&acl.host, address)) {
-            let has_operation = acl.operation == All || acl.operation == operation;
-            let is_implied =
-                matches!((acl.operation, operation), (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs));
-            match acl.permission {
-                AclPermissionType::Allow => is_allowed |= has_operation || is_implied,
-                _ if has_operation => return Some(false),
-                _ => {}
-            }
-        }
-        Some(is_allowed)
+        let groups: Vec<String> = access.groups.iter().map(|name| group_principal(name)).collect();
+        let requester = Requester {
+            principal: &access.principal,
+            groups: &groups,
+            address: access.address?,
+            enforces_subnets: self.enforces_subnets || access.subnet_obstacle.is_none(),
+            allows_without_acl: access.allows_without_acl,
+        };
+        Some(access.is_unrestricted || access::allows(acls, &requester, operation, resource))
     }
 
     fn support(&self) -> AclSupport {

@@ -12,7 +12,7 @@
 mod denials;
 pub(crate) mod report;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -252,8 +252,13 @@ impl Caller {
     /// `None` if it may do everything.
     fn subject(&self, broker: &Broker, peer: &SocketAddr) -> Option<&Subject> {
         let config = broker.access.config.as_ref().filter(|_| !self.is_node)?;
-        let without_groups = || Subject::new(config, &Arc::from(self.principal.to_string()), peer.ip());
-        self.subject.get_or_init(|| Some(without_groups()?.in_groups(&self.principal.login.groups))).as_ref()
+        self.subject.get_or_init(|| self.subject_at(config, peer.ip())).as_ref()
+    }
+
+    /// The caller as if it had connected from `address`. `None` for a super user.
+    fn subject_at(&self, config: &AuthorizerConfig, address: IpAddr) -> Option<Subject> {
+        let without_groups = Subject::new(config, &Arc::from(self.principal.to_string()), address)?;
+        Some(without_groups.in_groups(&self.principal.login.groups))
     }
 }
 

@@ -12,6 +12,9 @@ options! { REGISTRY_ROWS:
     REGISTRY_AUTHENTICATION: string "registry.authentication" = null, Any, Medium, ReadOnly, Works, own;
     /// The users with a client certificate who may do everything in the registry, as in `User:admin;User:ci`.
     REGISTRY_SUPER_USERS: string "registry.super.users" = null, Any, Medium, ReadOnly, Works, own;
+    /// Whether registering a new version needs AlterConfigs on the subject's topic instead of Write, so that a pipeline can register and
+    /// producers cannot. Producers still find the schemas that are registered. It must be the same on all nodes.
+    REGISTRY_RESTRICT_REGISTRATION: boolean "registry.restrict.registration" = "false", Any, Medium, ReadOnly, Works, own;
     /// The compatibility level that applies until one is set through the REST API. It must be the same on all nodes.
     REGISTRY_COMPATIBILITY_LEVEL: string "registry.compatibility.level" = "BACKWARD", OneOfAnyCase(&["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]), Low, ReadOnly, Works, own;
     /// The compacted topic that stores the schemas.

@@ -39,6 +39,7 @@ impl App {
             Mutation::DeleteConfig(_) => (Activity::Delete, without_secrets(rules.config(scope, false).unwrap_or_default())),
             Mutation::UpdateMode(..) => (Activity::Update, rules.mode(scope, false).unwrap_or_default()),
             Mutation::DeleteMode(_) => (Activity::Delete, rules.mode(scope, false).unwrap_or_default()),
+            Mutation::DeleteContext(_) => (Activity::Delete, Value::Null),
             Mutation::AcceptTruncation(_) | Mutation::ReserveIds(_) => (Activity::Other, Value::Null),
         };
         let new = match mutation {
@@ -53,7 +54,7 @@ impl App {
     }
 
     pub(super) async fn note_refusal(&self, user: User, route: Option<&Route>, failure: &Failure) {
-        let step = match (failure.code, route.and_then(Route::requirement)) {
+        let step = match (failure.code, route.and_then(|route| route.requirement(self.registration))) {
             (Code::Unauthenticated, _) => Step::LoginFailed { reason: "the credentials were refused".to_owned() },
             (Code::Forbidden, Some((operation, scope))) => {
                 Step::Denied { operation: format!("{operation:?}"), kind: "Subject".to_owned(), name: scope.to_owned() }

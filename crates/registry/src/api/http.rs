@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::Call;
 use super::reply::{self, Reply};
 use super::route::Route;
-use crate::access::Session;
+use crate::access::{Authority, Session};
 use crate::failure::{Code, Result};
 use crate::rules::Query;
 use crate::{App, health, metrics, subject};
@@ -90,7 +90,7 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
     let query = Query { parameters, context, skips_map_entries: client.starts_with("javascript/") };
     let is_text = route.is_text();
     let changes = matches!(route, Route::Mutate(_));
-    match app.respond(Call { route, query, user }, session.as_deref()).await? {
+    match app.respond(Call { route, query, user }, session.as_ref()).await? {
         // A change has taken effect, so it must not be reported as refused.
         Reply::Json(value) if changes => Ok(value.to_string().into()),
         Reply::Json(Value::String(text)) if is_text => reply::of_text(&app.responses, text),
@@ -100,18 +100,19 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
 }
 
 /// `None` if everyone may do everything. A password or token takes precedence over a certificate.
-async fn authenticate(app: &App, parts: &Parts) -> Result<Option<Arc<Session>>> {
+async fn authenticate(app: &App, parts: &Parts) -> Result<Option<Session>> {
     let authorization = text(parts, header::AUTHORIZATION);
     let certificate = parts.extensions.get::<PeerCertificate>();
-    match (&app.logins, &app.certificate_logins) {
-        (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => Ok(Some(logins.authenticate(authorization).await?)),
-        (Some(logins), None) => Ok(Some(logins.authenticate(authorization).await?)),
-        (_, Some(logins)) => {
-            let peer = parts.extensions.get::<SocketAddr>().expect("the server adds the peer's address");
-            logins.authenticate(certificate, peer.ip()).await.map(Some)
+    let authority = match (&app.logins, &app.certificate_logins) {
+        (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => {
+            Authority::Cluster(logins.authenticate(authorization).await?)
         }
-        (None, None) => Ok(None),
-    }
+        (Some(logins), None) => Authority::Cluster(logins.authenticate(authorization).await?),
+        (_, Some(logins)) => Authority::Acls(logins.authenticate(certificate).await?),
+        (None, None) => return Ok(None),
+    };
+    let peer = parts.extensions.get::<SocketAddr>().expect("the server adds the peer's address");
+    Ok(Some(Session::new(authority, peer.ip(), Arc::clone(&app.topic))))
 }
 
 /// The permit stands for the body's memory until the response is ready.

@@ -2,28 +2,27 @@
 
 mod audit;
 mod http;
+mod permission;
 mod reply;
 mod route;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use milena_admin::audit::User;
-use milena_client::admin::AclOperation;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 pub(crate) use self::http::{MAX_BUFFERED_BYTES, serve};
+use self::permission::Clearance;
 pub(crate) use self::reply::MAX_RESPONSE_BYTES;
 use self::reply::Reply;
-use self::route::{Mutation, Read, Route};
+use self::route::{Mutation, Route};
 use crate::App;
 use crate::access::Session;
 use crate::failure::{Code, Failure, Result};
-use crate::rules::{Change, Query, Rules, Selector};
+use crate::rules::{Change, Query, Rules};
 use crate::state::State;
-use crate::subject;
 
 /// How long a request waits for the state to be confirmed as current.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,9 +51,14 @@ impl App {
         };
         call.route.follow_alias(&state);
         let visible = match session {
-            Some(session) => match authorize(session, &call.route, &state).await {
-                Ok(visible) => Some(visible),
+            Some(session) => match self.authorize(session, &call, &state).await {
+                Ok(Clearance::Run { visible }) => Some(visible),
+                Ok(Clearance::Found(response)) => return Ok(Reply::Json(response)),
                 Err(failure) => {
+                    // A state that may be stale can lack the version that the user may read.
+                    if let Some(outage) = outage.filter(|_| call.route.schema().is_some()) {
+                        return Err(outage);
+                    }
                     self.note_refusal(call.user, Some(&call.route), &failure).await;
                     return Err(failure);
                 }
@@ -133,51 +137,6 @@ impl App {
         });
         worked.await.map_err(|error| Code::Internal.because(error))?
     }
-}
-
-/// Checks what the route requires, and returns those of the subjects that it may list which the user may see.
-async fn authorize(session: &Session, route: &Route, state: &State) -> Result<HashSet<String>> {
-    if let Some((operation, scope)) = route.requirement() {
-        match route {
-            Route::Read(Read::Version(_, Selector::Number(number)) | Read::Text(_, Selector::Number(number))) => {
-                require_readable(session, state, scope, *number).await?;
-            }
-            _ => session.require(operation, scope).await?,
-        }
-        for reference in route.schema().and_then(|request| request.references.as_ref()).into_iter().flatten() {
-            require_readable(session, state, &subject::qualify(subject::context_of(scope), &reference.subject), reference.version).await?;
-        }
-    }
-    let listed: Vec<String> = match route {
-        Route::Read(Read::Subjects | Read::Schemas) => state.subjects().map(str::to_owned).collect(),
-        Route::Read(Read::Contexts) => state.subjects().map(str::to_owned).chain(state.contexts.keys().cloned()).collect(),
-        Route::Read(Read::ReferencedBy(subject, _)) => {
-            state.versions(subject).flat_map(|version| state.referrers(version)).map(|it| it.subject.to_string()).collect()
-        }
-        Route::Read(Read::ById(id, _)) => {
-            state.contexts.keys().flat_map(|it| state.with_id(it, *id)).map(|it| it.subject.to_string()).collect()
-        }
-        Route::Read(Read::ByGuid(guid)) => state.with_guid(*guid).map(|version| version.subject.to_string()).collect(),
-        _ => Vec::new(),
-    };
-    session.allowed(AclOperation::Describe, &listed).await
-}
-
-/// A version is part of the schemas that refer to it, directly or not. So a user who may see one of those may read it.
-async fn require_readable(session: &Session, state: &State, subject: &str, number: i32) -> Result<()> {
-    let (mut subjects, mut seen) = (vec![subject.to_owned()], HashSet::new());
-    if !session.allowed(AclOperation::Describe, &subjects).await?.is_empty() {
-        return Ok(());
-    }
-    let mut pending: Vec<_> = state.version(subject, number).into_iter().collect();
-    while let Some(version) = pending.pop() {
-        subjects.push(version.subject.to_string());
-        pending.extend(state.referrers(version).filter(|it| seen.insert((Arc::clone(&it.subject), it.number))));
-    }
-    if session.allowed(AclOperation::Describe, &subjects).await?.is_empty() {
-        return session.require(AclOperation::Describe, subject).await;
-    }
-    Ok(())
 }
 
 fn busy() -> Failure {

@@ -31,6 +31,7 @@ pub(super) enum Read {
     HighestId(String),
     ById(i32, IdView),
     ByGuid(Guid),
+    IdsOfGuid(Guid),
     Versions(String),
     Version(String, Selector),
     Text(String, Selector),
@@ -58,6 +59,8 @@ pub(super) enum Mutation {
     DeleteConfig(String),
     UpdateMode(String, Members),
     DeleteMode(String),
+    /// With the context's prefix.
+    DeleteContext(String),
     AcceptTruncation(Members),
     ReserveIds(Members),
 }
@@ -122,6 +125,7 @@ impl Route {
             ("GET", ["schemas", "ids", id, "subjects"]) => by_id(id, IdView::Subjects)?,
             ("GET", ["schemas", "ids", id, "versions"]) => by_id(id, IdView::Versions)?,
             ("GET", ["schemas", "guids", guid]) => Read::ByGuid(guid.parse().map_err(|_| not_found(guid))?),
+            ("GET", ["schemas", "guids", guid, "ids"]) => Read::IdsOfGuid(guid.parse().map_err(|_| not_found(guid))?),
             ("GET", ["subjects", name, "versions"]) => Read::Versions(subject(name)),
             ("GET", ["subjects", name, "versions", version]) => Read::Version(subject(name), Selector::parse(version)?),
             ("GET", ["subjects", name, "versions", version, "schema"]) => Read::Text(subject(name), Selector::parse(version)?),
@@ -144,6 +148,7 @@ impl Route {
             ("PUT", ["mode", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::UpdateMode(scope(rest), json_body(body)?)),
             ("DELETE", ["config", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteConfig(scope(rest))),
             ("DELETE", ["mode", rest @ ..]) if rest.len() < 2 => return mutate(Mutation::DeleteMode(scope(rest))),
+            ("DELETE", ["contexts", name]) => return mutate(Mutation::DeleteContext(subject::prefix_of(name))),
             ("PUT", ["truncation"]) => return mutate(Mutation::AcceptTruncation(json_body(body)?)),
             ("PUT", ["reserved-ids"]) => return mutate(Mutation::ReserveIds(json_body(body)?)),
             _ => return Ok(None),
@@ -185,14 +190,15 @@ impl Route {
     }
 
     /// The operation that the user needs on the topic of a subject or scope. Lists are filtered instead.
-    pub(super) fn requirement(&self) -> Option<(AclOperation, &str)> {
+    /// `registration` is what a new version needs.
+    pub(super) fn requirement(&self, registration: AclOperation) -> Option<(AclOperation, &str)> {
         use Read::{
             ByGuid, ById, Config, Contexts, LookUp, Mode, ReferencedBy, Root, Schemas, Subjects, Test, Text, Version, Versions,
             WithMetadata,
         };
         match self {
             Self::Constant(_) | Self::ClusterId | Self::Read(Root | Subjects | Schemas | Contexts | ById(..) | ByGuid(_)) => None,
-            Self::Read(Read::HighestId(_)) => None,
+            Self::Read(Read::HighestId(_) | Read::IdsOfGuid(_)) => None,
             Self::Read(Config(scope) | Mode(scope)) if subject::split(scope).1.is_empty() => None,
             Self::Read(
                 Versions(it)
@@ -211,7 +217,7 @@ impl Route {
             {
                 Some((AclOperation::AlterConfigs, ""))
             }
-            Self::Mutate(Mutation::Register(subject, _)) => Some((AclOperation::Write, subject)),
+            Self::Mutate(Mutation::Register(subject, _)) => Some((registration, subject)),
             Self::Mutate(Mutation::DeleteSubject(subject) | Mutation::DeleteVersion(subject, _)) => Some((AclOperation::Delete, subject)),
             Self::Mutate(settings) => Some((AclOperation::AlterConfigs, settings.describe().1)),
         }
@@ -240,6 +246,7 @@ impl Read {
             Self::ById(id, IdView::Subjects) => rules.subjects_of_id(*id, query, is_visible),
             Self::ById(id, IdView::Versions) => rules.versions_of_id(*id, query, is_visible),
             Self::ByGuid(guid) => rules.by_guid(*guid, query, is_visible),
+            Self::IdsOfGuid(guid) => rules.ids_of_guid(*guid, query, is_visible),
             Self::Versions(subject) => rules.version_numbers(subject, query),
             Self::Version(subject, selector) => rules.version(subject, *selector, query),
             Self::Text(subject, selector) => Ok(rules.version(subject, *selector, query)?["schema"].take()),
@@ -264,6 +271,7 @@ impl Mutation {
             Self::DeleteConfig(scope) => rules.delete_config(scope),
             Self::UpdateMode(scope, request) => rules.update_mode(scope, request, query.flag("force")),
             Self::DeleteMode(scope) => rules.delete_mode(scope),
+            Self::DeleteContext(prefix) => rules.delete_context(prefix),
             Self::AcceptTruncation(request) => rules.accept_truncation(request),
             Self::ReserveIds(request) => rules.reserve_ids(request),
         }
@@ -279,6 +287,7 @@ impl Mutation {
             Self::DeleteConfig(scope) => ("delete_config", scope),
             Self::UpdateMode(scope, _) => ("update_mode", scope),
             Self::DeleteMode(scope) => ("delete_mode", scope),
+            Self::DeleteContext(prefix) => ("delete_context", prefix),
             Self::AcceptTruncation(_) => ("accept_truncation", ""),
             Self::ReserveIds(_) => ("reserve_ids", ""),
         }

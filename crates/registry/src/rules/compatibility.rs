@@ -39,7 +39,7 @@ impl Rules<'_> {
 
     /// Why `schema` cannot be the next version of `subject`.
     pub(super) fn problems(&self, subject: &str, definition: &Definition, schema: &Schema) -> Result<Vec<String>> {
-        let count = if self.level(subject)?.is_transitive() { usize::MAX } else { 1 };
+        let count = self.level(subject)?.compared_versions();
         let group = self.compatibility_group(subject, definition);
         let versions =
             self.state.live_versions(subject).rev().filter(|it| self.compatibility_group(subject, &it.stored.definition) == group);
@@ -49,8 +49,7 @@ impl Rules<'_> {
     /// Stops at the first version that is incompatible.
     fn problems_with<'v>(&self, subject: &str, schema: &Schema, versions: impl IntoIterator<Item = &'v Version>) -> Result<Vec<String>> {
         let (level, policy, started) = (self.level(subject)?, self.policy(subject), Instant::now());
-        let mut problems = Vec::new();
-        for version in versions.into_iter().filter(|_| level.is_backward() || level.is_forward()) {
+        for version in versions.into_iter().filter(|_| level.compared_versions() > 0) {
             if started.elapsed() > TIME_LIMIT {
                 return Err(Code::Timeout.because(format_args!("Comparing with the versions of {subject} took more than {TIME_LIMIT:?}")));
             }
@@ -61,18 +60,11 @@ impl Rules<'_> {
                     return Ok(vec![format!("Version {number} cannot be compared; delete it, or use the level NONE. {}", failure.message)]);
                 }
             };
-            if level.is_backward() {
-                let findings = schema.incompatibilities(&old, policy).into_iter();
-                problems.extend(findings.map(|it| format!("The new schema (reader) cannot read data of version {number} (writer) {it}")));
-            }
-            if level.is_forward() {
-                let findings = old.incompatibilities(schema, policy).into_iter();
-                problems.extend(findings.map(|it| format!("Version {number} (reader) cannot read data of the new schema (writer) {it}")));
-            }
+            let problems = level.problems(schema, &old, number, policy);
             if !problems.is_empty() {
-                break;
+                return Ok(problems);
             }
         }
-        Ok(problems)
+        Ok(Vec::new())
     }
 }

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use milena_schema::Policy;
+use milena_schema::level::Level;
 use serde_json::{Value, json};
 
 use super::contract::{self, METADATA_SETTINGS, RULE_SETTINGS};
@@ -19,40 +20,16 @@ const MAX_STORED_BYTES: &str = "maxStoredBytes";
 const DEFAULT_MAX_STORED_BYTES: u64 = 64 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Level(&'static str);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     ReadWrite,
     ReadOnly,
     Import,
 }
 
-impl Level {
-    pub(crate) const BACKWARD: Self = Self("BACKWARD");
-    const NAMES: [&str; 7] = ["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"];
-
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        let invalid =
-            || Code::InvalidConfig.because(format_args!("Invalid compatibility level {text:?}: use one of {}", Self::NAMES.join(", ")));
-        Self::NAMES.into_iter().find(|name| name.eq_ignore_ascii_case(text)).map(Self).ok_or_else(invalid)
-    }
-
-    pub(super) fn name(self) -> &'static str {
-        self.0
-    }
-
-    pub(super) fn is_backward(self) -> bool {
-        self.0.starts_with("BACKWARD") || self.0.starts_with("FULL")
-    }
-
-    pub(super) fn is_forward(self) -> bool {
-        self.0.starts_with("FORWARD") || self.0.starts_with("FULL")
-    }
-
-    pub(super) fn is_transitive(self) -> bool {
-        self.0.ends_with("TRANSITIVE")
-    }
+pub(crate) fn parse_level(text: &str) -> Result<Level> {
+    let invalid =
+        || Code::InvalidConfig.because(format_args!("Invalid compatibility level {text:?}: use one of {}", Level::NAMES.join(", ")));
+    Level::parse(text).ok_or_else(invalid)
 }
 
 /// The subject that requests for `subject` go to. An alias of an alias is not followed.
@@ -81,7 +58,7 @@ fn setting(scope: &str, name: &str, value: &Value) -> Result<Option<(String, Val
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_uppercase);
     let stored = match name {
         _ if value.is_null() => return Ok(None),
-        "compatibility" | LEVEL => return Ok(Some((LEVEL.to_owned(), Level::parse(&text)?.name().into()))),
+        "compatibility" | LEVEL => return Ok(Some((LEVEL.to_owned(), parse_level(&text)?.name().into()))),
         "normalize" | "validateNewSchemas" => text.to_lowercase().parse::<bool>().map_err(|_| invalid("expected true or false"))?.into(),
         "compatibilityGroup" => value.as_str().ok_or_else(|| invalid("expected the name of a metadata property"))?.into(),
         _ if METADATA_SETTINGS.contains(&name) => json!(contract::metadata(name, value)?),
@@ -106,7 +83,7 @@ impl Rules<'_> {
     }
 
     pub(super) fn level(&self, scope: &str) -> Result<Level> {
-        self.inherited(scope, LEVEL).map_or(Ok(self.default_level), |name| Level::parse(name.as_str().unwrap_or_default()))
+        self.inherited(scope, LEVEL).map_or(Ok(self.default_level), |name| parse_level(name.as_str().unwrap_or_default()))
     }
 
     pub(super) fn normalizes(&self, subject: &str) -> bool {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Change, Deleted, Rules, Selector};
 use crate::failure::{Code, Result};
@@ -44,6 +44,21 @@ impl Rules<'_> {
             }
             _ => self.delete(subject, &[version], is_permanent, version.number.into()),
         }
+    }
+
+    /// Only removes the context from the list. It keeps its highest ID and its erased IDs, in case it is used again (R2).
+    pub(crate) fn delete_context(&self, prefix: &str) -> Result<Change> {
+        if prefix.is_empty() {
+            return Err(Code::NotPermitted.because("The default context cannot be deleted"));
+        }
+        if self.state.subjects().any(|subject| context_of(subject) == prefix) {
+            return Err(
+                Code::ContextNotEmpty.because(format_args!("The context {prefix} is not empty; delete its subjects permanently first"))
+            );
+        }
+        self.check_writable(prefix)?;
+        let is_listed = self.state.contexts.get(prefix).is_some_and(|context| !context.was_deleted);
+        Ok(Change { records: Vec::from_iter(is_listed.then(|| Record::deleted_context(prefix))), response: json!({}) })
     }
 
     fn delete(&self, subject: &str, versions: &[&Version], is_permanent: bool, response: Value) -> Result<Change> {

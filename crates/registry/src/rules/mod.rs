@@ -17,9 +17,10 @@ use std::cell::OnceCell;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_schema::Schema;
+pub(crate) use milena_schema::level::Level;
 use serde_json::Value;
 
-pub(crate) use self::configure::{Level, alias_target};
+pub(crate) use self::configure::{alias_target, parse_level};
 pub(crate) use self::failover::skip_lost_ids;
 pub(crate) use self::read::{Deleted, Query, entry};
 pub(crate) use self::register::SchemaRequest;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use milena_schema::{Format, Guid};
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::{Rules, Selector};
@@ -133,7 +134,8 @@ impl<'a> Rules<'a> {
     /// A context is visible if its prefix or one of its subjects is.
     pub(crate) fn contexts(&self, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
         let of_subjects = self.state.subjects().filter(|subject| is_visible(subject)).map(context_of);
-        let prefixes = self.state.contexts.keys().map(String::as_str).filter(|prefix| is_visible(prefix)).chain(of_subjects);
+        let kept = self.state.contexts.iter().filter(|(_, context)| !context.was_deleted).map(|(prefix, _)| prefix.as_str());
+        let prefixes = kept.filter(|prefix| is_visible(prefix)).chain(of_subjects);
         query.page(prefixes.map(subject::name_of).chain(["."]).collect::<BTreeSet<_>>())
     }
 
@@ -211,6 +213,17 @@ impl<'a> Rules<'a> {
         let visible = self.state.with_guid(guid).filter(|version| is_visible(&version.subject));
         let rank = |it: &&Arc<Version>| (it.stored.guid != guid, context_of(&it.subject) != query.context, it.is_deleted);
         self.without_id(visible.min_by_key(rank).ok_or_else(not_visible)?, query)
+    }
+
+    /// The ID that the schema has in each context.
+    pub(crate) fn ids_of_guid(&self, guid: Guid, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
+        self.state.with_guid(guid).next().ok_or_else(|| schema_not_found(guid))?;
+        let visible = self.state.with_guid(guid).filter(|version| is_visible(&version.subject));
+        let ids: BTreeSet<(&str, i32)> = visible.map(|it| (subject::name_of(context_of(&it.subject)), it.id)).collect_by_insert();
+        if ids.is_empty() {
+            return Err(not_visible());
+        }
+        query.page(ids.into_iter().map(|(context, id)| json!({ "context": context, "id": id })))
     }
 
     fn without_id(&self, version: &Version, query: &Query) -> Result<Value> {

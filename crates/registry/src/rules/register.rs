@@ -16,7 +16,7 @@ use crate::record::{Record, SchemaValue};
 use crate::state::{Stored, Version};
 use crate::subject::{self, context_of};
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct SchemaRequest {
     schema: Option<String>,

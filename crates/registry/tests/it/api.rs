@@ -325,3 +325,28 @@ fn a_stream_skips_bad_records_but_not_those_that_the_registry_keeps_it_from_read
     drop(node);
     assert_eq!(pipe(&old, true), Err(ErrorKind::Unavailable));
 }
+
+#[test]
+fn an_empty_context_can_be_deleted_and_reuses_no_id() {
+    let cluster = Cluster::start(&[]);
+    let node = Node::start(&cluster.bootstrap, "");
+    node.call("POST /subjects/first/versions", record(&["first"]));
+    let guid = node.call("POST /subjects/s/versions", record(&["a"]))["guid"].take();
+    node.call("POST /subjects/:.eu:s/versions", record(&["a"]));
+    let ids = node.get(&format!("/schemas/guids/{}/ids", guid.as_str().unwrap()));
+    assert_eq!(ids, json!([{ "context": ".", "id": 2 }, { "context": ".eu", "id": 1 }]));
+    assert_eq!(node.get("/schemas/guids/00000000-0000-0000-0000-000000000000/ids")["error_code"], 40403);
+
+    let delete = |path: &str| node.call(&format!("DELETE {path}"), Value::Null);
+    for erase in ["/subjects/:.eu:s", "/subjects/:.eu:s?permanent=true"] {
+        assert_eq!(delete("/contexts/.eu")["error_code"], 42211);
+        delete(erase);
+    }
+    assert_eq!(node.get("/contexts"), json!([".", ".eu"]));
+    assert_eq!([delete("/contexts/.eu"), delete("/contexts/.unknown")], [json!({}), json!({})]);
+    assert_eq!(delete("/contexts/:.:")["error_code"], 42205);
+    let restarted = Node::start(&cluster.bootstrap, "");
+    assert_eq!(restarted.get("/contexts"), json!(["."]));
+    assert_eq!(restarted.call("POST /subjects/:.eu:s/versions", record(&["b"]))["id"], 2);
+    assert_eq!(restarted.get("/contexts"), json!([".", ".eu"]));
+}

@@ -1,11 +1,17 @@
-//! Describes this broker's access control: for the request `describe_access`, and for the health report.
+//! Describes this broker's access control: for the requests `describe_access` and `describe_topic_access`, and for the health report.
 
-use milena_admin::access::Access;
+use std::net::IpAddr;
+
+use milena_admin::access::{Access, TOPICS_PER_REQUEST};
 use milena_admin::health::AclsWithoutEffect;
 use milena_config::acl::NoEffect;
+use milena_config::settings::Settings;
+use milena_protocol::ErrorCode;
+use milena_security::jaas;
 
-use super::{Operation, Resource};
+use super::{Operation, Resource, are_acls_loaded};
 use crate::api::context::{Broker, Context};
+use crate::runtime::refusal::Refusal;
 
 /// How many ACLs the health report names for each reason.
 const EXAMPLES_MAX: usize = 5;
@@ -27,9 +33,43 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
     if context.allows_silently(Operation::Describe, Resource::CLUSTER) {
         access.subnet_obstacle = image.subnet_obstacle().map(|obstacle| obstacle.to_string());
         access.super_users = context.broker.access.config.iter().flat_map(|config| &config.super_users).cloned().collect();
-        access.node_logins = security.scram_users().iter().map(|user| format!("User:{user}")).collect();
+        let users = security.scram_users().into_iter().chain(service_users(&context.node.config.settings));
+        access.node_logins = users.map(|user| format!("User:{user}")).collect();
     }
     access
+}
+
+/// The numbers of the operations that the caller could perform on each topic from `address`. Nothing is logged or remembered, so the
+/// address has no effect on the caller's other requests.
+pub(in crate::api) fn topic_operations(context: &Context<'_>, address: IpAddr, topics: &[String]) -> Result<Vec<Vec<i8>>, Refusal> {
+    use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+    if topics.len() > TOPICS_PER_REQUEST {
+        return Err(Refusal::because(ErrorCode::PolicyViolation, &format_args!("a request may name {TOPICS_PER_REQUEST} topics")));
+    }
+    let subject = context.broker.access.config.as_ref().and_then(|config| context.caller.subject_at(config, address));
+    let is_loaded = are_acls_loaded(context.broker);
+    let image = context.node.image();
+    let allowed = |topic: &String| {
+        let may =
+            |operation: &Operation| subject.as_ref().is_none_or(|it| is_loaded && it.may(image.acls(), *operation, Resource::topic(topic)));
+        [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
+            .into_iter()
+            .filter(may)
+            .map(Operation::to_wire)
+            .collect()
+    };
+    Ok(topics.iter().map(allowed).collect())
+}
+
+/// The users as which the registry and the HTTP proxy of this process log in.
+fn service_users(settings: &Settings) -> impl Iterator<Item = String> {
+    let services =
+        [("registry", milena_config::registry::is_enabled(settings)), ("http.proxy", milena_config::http_proxy::is_enabled(settings))];
+    services.into_iter().filter(|(_, is_enabled)| *is_enabled).filter_map(|(service, _)| {
+        let option = |name: &str| settings.others().get(&format!("{service}.client.{name}"));
+        let of_entry = || Some(jaas::parse_entries(option("sasl.jaas.config")?).ok()?.first()?.options.get("username")?.to_owned());
+        option("sasl.username").map(|name| name.trim().to_owned()).or_else(of_entry)
+    })
 }
 
 pub(crate) fn acls_without_effect(broker: &Broker) -> Vec<AclsWithoutEffect> {

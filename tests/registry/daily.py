@@ -52,7 +52,8 @@ def imports(site: Site) -> None:
     for name, text in files.items():
         (site.directory / name).parent.mkdir(parents=True, exist_ok=True)
         (site.directory / name).write_text(f'syntax = "proto3"; {text}')
-    node.tool("schemas check bills-value protos/shop/bill.proto", refusal="no version of its import base/currency.proto")
+    node.tool("schemas check bills-value protos/shop/bill.proto")
+    assert "The import base/currency.proto would be registered as version 1." in node.stderr
     assert node.tool("schemas list") == ""
     node.tool("schemas register bills-value protos/shop/bill.proto")
     assert node.tool("schemas list").split() == ["base/currency.proto", "base/money.proto", "bills-value"]
@@ -63,6 +64,11 @@ def imports(site: Site) -> None:
     node.tool("schemas check bills-value protos/shop/bill.proto")
     money.write_text(registered.replace("int64", "string"))
     node.tool("schemas check bills-value protos/shop/bill.proto", refusal="the import base/money.proto is incompatible")
+    node.tool("schemas compatibility other-value --set FULL")
+    for fields, refusal in (("oneof o { bool a = 3; }", None), ("oneof o { bool a = 3; bool b = 4; }", "incompatible")):
+        money.write_text(registered.replace("int64 cents = 1;", f"int64 cents = 1; {fields}"))
+        for verb in ("check", "register"):
+            node.tool(f"schemas {verb} other-value protos/shop/bill.proto", refusal=refusal)
     money.write_text(registered)
     node.tool("schemas register lost lost.proto", refusal="cannot find the import absent.proto")
     node.tool("schemas register cycle cycle.proto", refusal="cycle")

@@ -1,6 +1,6 @@
-//! `milena apply`: makes a cluster's topics, users, ACLs and quotas match a file.
+//! `milena apply`: makes a cluster's topics, users, ACLs, quotas and schemas match a set of files.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use milena_client::admin::Admin;
@@ -9,29 +9,34 @@ use crate::connect::Connection;
 use crate::context::Context;
 use crate::declared::access_plan::AccessPlan;
 use crate::declared::plan::Plan;
-use crate::declared::{Declaration, export};
+use crate::declared::schema_plan::{self, SchemaPlan};
+use crate::declared::{Declaration, Purpose, export};
 use crate::failure::{Failure, Result, rejected};
+use crate::schemas::Address;
 
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Create and change the topics, users, ACLs and quotas that a TOML or JSON file names.
+/// Create and change the topics, users, ACLs, quotas and schemas that TOML or JSON files name.
 ///
-/// No topic is deleted. Users, ACLs and quotas are removed only within the prefixes that the file lists in `prune`.
+/// No topic or schema is deleted. Users, ACLs and quotas are removed only within the prefixes that a file lists in `prune`.
 #[derive(Debug, clap::Parser)]
 #[command(
-    after_help = "Examples:\n  milena apply --export > cluster.toml\n  milena apply cluster.toml --dry-run\n  milena apply cluster.toml\n\n\
-    The file has a table for each topic and user, in which every key is optional:\n  \
+    after_help = "Examples:\n  milena apply --export > cluster.toml\n  milena apply cluster.toml --dry-run\n  milena apply teams/\n\n\
+    The file has a table for each topic, user and subject:\n  \
     [topics.orders]\n  partitions = 6\n  replication.factor = 3\n  retention.ms = \"30d\"\n\n  \
     [users.billing]\n  password.env = \"BILLING_PASSWORD\"\n  quotas.consumer_byte_rate = \"10MiB\"\n  \
-    acls = [{ role = \"consumer\", topic = \"orders\", group.prefix = \"billing-\" }]"
+    acls = [{ role = \"consumer\", topic = \"orders\", group.prefix = \"billing-\" }]\n\n  \
+    [schemas.orders-value]\n  file = \"order.avsc\"\n  compatibility = \"FULL\""
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
     connection: Connection,
-    /// The file.
-    #[arg(required_unless_present = "export")]
-    file: Option<PathBuf>,
+    #[command(flatten)]
+    address: Address,
+    /// The files, or directories with them. Together they form one declaration.
+    #[arg(required_unless_present = "export", value_name = "FILE")]
+    files: Vec<PathBuf>,
     /// Print the differences and change nothing. The exit code is 4 if there are any.
     #[arg(long)]
     dry_run: bool,
@@ -39,32 +44,44 @@ pub(crate) struct Arguments {
     #[arg(short, long)]
     yes: bool,
     /// Print a file that declares what the cluster has now, without passwords.
-    #[arg(long, conflicts_with_all = ["file", "dry_run", "yes"])]
+    #[arg(long, conflicts_with_all = ["files", "dry_run", "yes"])]
     export: bool,
+    /// With --export, also declare the latest version of each subject, and write its file to this directory.
+    #[arg(long, value_name = "DIR", requires = "export", conflicts_with_all = ["files", "dry_run", "yes"])]
+    schemas: Option<PathBuf>,
 }
 
-/// The differences between a file and the cluster.
+/// The differences between a declaration and the cluster, in the order in which a run removes them.
 struct Plans<'a> {
+    schemas: SchemaPlan,
     topics: Plan<'a>,
     access: AccessPlan<'a>,
 }
 
 impl<'a> Plans<'a> {
-    async fn new(admin: &Admin, declaration: &'a Declaration) -> Result<Self> {
+    async fn new(admin: &Admin, declaration: &'a Declaration, schemas: SchemaPlan, purpose: Purpose) -> Result<Self> {
         let topics = Plan::new(admin, &declaration.topics).await?;
         let access = match &declaration.access {
-            Some(access) => AccessPlan::new(admin, access, &declaration.topics).await?,
+            Some(access) => AccessPlan::new(admin, access, &declaration.topics, purpose).await?,
             None => AccessPlan::default(),
         };
-        Ok(Self { topics, access })
+        Ok(Self { schemas, topics, access })
     }
 
     fn changes(&self) -> impl Iterator<Item = &String> {
-        self.topics.changes.iter().chain(&self.access.changes)
+        self.schemas.changes.iter().chain(&self.topics.changes).chain(&self.access.changes)
     }
 
     fn problems(&self) -> Vec<String> {
-        [&self.topics.problems[..], &self.access.problems].concat()
+        [&self.schemas.problems[..], &self.topics.problems, &self.access.problems].concat()
+    }
+
+    /// A preview and a run print the same.
+    fn print(&self, context: &mut Context) {
+        self.changes().for_each(|change| outln!(context, "{change}"));
+        self.access.password_lines().for_each(|line| outln!(context, "{line}"));
+        self.topics.notes.iter().chain(&self.access.notes).for_each(|note| context.note(note));
+        self.schemas.warnings.iter().chain(&self.access.warnings).for_each(|warning| context.warn(warning));
     }
 
     /// What needs a confirmation.
@@ -80,32 +97,33 @@ impl<'a> Plans<'a> {
 }
 
 pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<()> {
-    let Some(file) = &arguments.file else {
-        let admin = arguments.connection.admin(context).await?;
-        export::export(&admin).await?.iter().for_each(|line| outln!(context, "{line}"));
-        return Ok(());
-    };
-    let declaration = Declaration::read_file(file).map_err(|error| Failure::Rejected(error.to_string()))?;
+    if arguments.export {
+        return print_export(&arguments, context).await;
+    }
+    let declaration = Declaration::read(&arguments.files).map_err(|error| Failure::Rejected(error.to_string()))?;
+    let purpose = if arguments.dry_run { Purpose::Preview } else { Purpose::Run };
     context.announces_target = true;
-    let admin = arguments.connection.admin(context).await?;
-    let mut plans = Plans::new(&admin, &declaration).await?;
-    plans.topics.validate(&admin).await?;
+    let settings = arguments.connection.settings(context, &[])?;
+    let admin = settings.clone().admin(context).await?;
+    let schemas = SchemaPlan::new(&declaration.schemas, &arguments.address, &settings, context).await?;
+    let mut plans = Plans::new(&admin, &declaration, schemas, purpose).await?;
+    plans.topics.validate(&admin, purpose).await?;
     let count = plans.changes().count();
-    plans.changes().for_each(|change| outln!(context, "{change}"));
-    plans.access.notes.iter().for_each(|note| context.note(note));
-    plans.access.warnings.iter().for_each(|warning| context.warn(warning));
+    plans.print(context);
+    declaration.warnings.iter().for_each(|warning| context.warn(warning));
     if !plans.problems().is_empty() {
         return Err(refuse(context, &plans.problems()));
     }
     if count == 0 {
-        outln!(context, "No differences.");
+        outln!(context, "{}", if plans.schemas.warnings.is_empty() { "No differences." } else { "Nothing that `apply` can change." });
     } else if arguments.dry_run {
-        return Err(Failure::Differs(format!("a run without --dry-run would make {}", changes(count))));
+        let confirmation = plans.risk().map(|risk| format!("; it needs --yes, because {risk}")).unwrap_or_default();
+        return Err(Failure::Differs(format!("a run without --dry-run would make {}{confirmation}", changes(count))));
     }
     if arguments.dry_run {
         return Ok(());
     }
-    let passwords = plans.access.read_passwords(file.parent().unwrap_or(Path::new(""))).map_err(|problems| refuse(context, &problems))?;
+    let passwords = plans.access.read_passwords().map_err(|problems| refuse(context, &problems))?;
     if let Some(risk) = plans.risk()
         && !arguments.yes
         && context.confirm(format!("{risk}. Continue?")) != Some(true)
@@ -114,6 +132,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     }
     context.flush()?;
     let incomplete = |failure| Failure::Rejected(format!("{failure}; some changes may have been made, and another run makes the rest"));
+    plans.schemas.execute().map_err(incomplete)?;
     plans.topics.execute(&admin).await.map_err(incomplete)?;
     plans.access.execute(&admin, &passwords).await.map_err(incomplete)?;
     if let written @ 1.. = plans.access.password_count() {
@@ -127,14 +146,25 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     visible.map_err(|_| Failure::Unchecked("the cluster does not show all changes yet; check with --dry-run".to_owned()))
 }
 
+async fn print_export(arguments: &Arguments, context: &mut Context) -> Result<()> {
+    let settings = arguments.connection.settings(context, &[])?;
+    let mut lines = export::export(&settings.clone().admin(context).await?).await?;
+    if let Some(directory) = &arguments.schemas {
+        lines.extend(schema_plan::export(directory, &arguments.address, &settings, context).await?);
+    }
+    lines.iter().for_each(|line| outln!(context, "{line}"));
+    Ok(())
+}
+
 fn refuse(context: &mut Context, problems: &[String]) -> Failure {
     problems.iter().for_each(|problem| context.error(problem));
     Failure::Rejected("nothing was changed".to_owned())
 }
 
-/// Brokers learn of a change shortly after the controller has confirmed it.
+/// Brokers learn of a change shortly after the controller has confirmed it. A registry shows its changes at once.
 async fn until_visible(admin: &Admin, declaration: &Declaration) {
-    while !Plans::new(admin, declaration).await.is_ok_and(|plans| plans.changes().next().is_none() && plans.problems().is_empty()) {
+    let is_empty = |plans: Plans<'_>| plans.changes().next().is_none() && plans.problems().is_empty();
+    while !Plans::new(admin, declaration, SchemaPlan::default(), Purpose::Run).await.is_ok_and(is_empty) {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -37,6 +37,8 @@ pub(crate) struct DeclaredAccess {
     pub(super) acls: BTreeMap<Acl, String>,
     /// The beginnings of the principals whose access is removed where the file does not list it.
     pub(super) prune: Vec<String>,
+    /// Whether declaring something for a principal outside `prune` is an error instead of a warning.
+    pub(super) is_strict: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -69,8 +71,12 @@ impl DeclaredAccess {
         Self { origin, ..Self::default() }
     }
 
-    /// Takes `users`, `user_groups` or `prune`.
+    /// Takes `users`, `user_groups`, `prune` or `strict`.
     pub(super) fn add(&mut self, section: &Entry, origin: &dyn Fn(usize) -> String) -> Result<(), Fault> {
+        if section.key == "strict" {
+            self.is_strict = flag(section)?;
+            return Ok(());
+        }
         if section.key == "prune" {
             self.prune = section.texts()?.to_vec();
             let invalid = self.prune.iter().find(|prefix| !prefix.starts_with(USER_PREFIX) && !prefix.starts_with(GROUP_PREFIX));
@@ -97,6 +103,15 @@ impl DeclaredAccess {
         self.prune.iter().any(|prefix| principal.starts_with(prefix))
     }
 
+    /// Makes the relative paths of passwords start at `directory`.
+    pub(super) fn start_paths_at(&mut self, directory: &Path) {
+        for principal in self.principals.values_mut() {
+            if let Some(Password::File(path)) = &mut principal.password {
+                *path = directory.join(&path);
+            }
+        }
+    }
+
     fn add_principal(&mut self, principal: &str, table: &Entry, origin: &dyn Fn(usize) -> String) -> Result<(), Fault> {
         let mut declared = DeclaredPrincipal { origin: origin(table.position), ..DeclaredPrincipal::default() };
         let is_user = principal.starts_with(USER_PREFIX);
@@ -108,7 +123,9 @@ impl DeclaredAccess {
                 "password" if is_user => declared.password = Some(Password::parse(entry)?),
                 "mechanisms" if is_user => declared.mechanisms = mechanisms(entry)?,
                 "quotas" if is_user => declared.quotas = quotas(entry)?,
-                "prune" => return Err(entry.fault("write `prune` at the top of the file, before the first table".to_owned())),
+                key @ ("prune" | "strict") => {
+                    return Err(entry.fault(format!("write `{key}` at the top of the file, before the first table")));
+                }
                 other => return Err(entry.fault(format!("unknown key `{other}`; expected {keys}; quote a name that has dots"))),
             }
         }
@@ -189,13 +206,11 @@ impl Password {
         }
     }
 
-    /// A relative path starts at `directory`, that of the declaring file.
-    pub(super) fn read(&self, directory: &Path) -> Result<String, String> {
+    pub(super) fn read(&self) -> Result<String, String> {
         let password = match self {
             Self::File(path) => {
-                let path = directory.join(path);
                 let place = format!("in {}", path.display());
-                let file = std::fs::File::open(&path).map_err(|error| format!("cannot read the password {place}: {error}"))?;
+                let file = std::fs::File::open(path).map_err(|error| format!("cannot read the password {place}: {error}"))?;
                 crate::password::read(file, &place)?
             }
             Self::Variable(name) => {
@@ -209,7 +224,7 @@ impl Password {
     }
 }
 
-fn members<'a>(entry: &'a Entry, example: &str) -> Result<&'a [Entry], Fault> {
+pub(super) fn members<'a>(entry: &'a Entry, example: &str) -> Result<&'a [Entry], Fault> {
     entry.table().map_err(|_| entry.fault(format!("`{}` must be a table, as in {example}", entry.key)))
 }
 
@@ -218,7 +233,7 @@ pub(super) fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && name.trim() == name && !name.contains(char::is_control) && name.len() <= NAME_BYTES_MAX
 }
 
-fn checked_name<'a>(entry: &Entry, name: &'a str) -> Result<&'a str, Fault> {
+pub(super) fn checked_name<'a>(entry: &Entry, name: &'a str) -> Result<&'a str, Fault> {
     let problem = || format!("a name must have 1 to {NAME_BYTES_MAX} bytes, no control character, and no space at either end");
     is_valid_name(name).then_some(name).ok_or_else(|| entry.fault(problem()))
 }

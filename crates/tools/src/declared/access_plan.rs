@@ -6,16 +6,16 @@
 //! - P3: everything is added before anything is removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use milena_admin::access::Access;
 use milena_client::admin::{Acl, AclFilter, AclOperation, AclPermissionType, AclResource, AclResourceType, Admin};
 use milena_support::CollectByInsert;
 
-use super::DeclaredTopic;
 use super::access::{DeclaredAccess, DeclaredPrincipal, Password};
 use super::access_state::{AccessState, quota_entity, user_of};
+use super::{DeclaredTopic, Purpose};
 use crate::acl_rules::{self, GROUP_DENIAL, Rules, SILENT_CONTROLLER};
 use crate::arguments::join;
 use crate::failure::{Result, rejected};
@@ -25,6 +25,8 @@ const DEFAULT_MECHANISM: &str = "SCRAM-SHA-512";
 /// The most that a controller creates in one request.
 const ACLS_PER_REQUEST: usize = 10_000;
 const CONCURRENT_DELETIONS: usize = 32;
+/// How often the list of brokers is read while one of them does not respond.
+const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The differences between the declared access and the cluster.
 #[derive(Default)]
@@ -53,6 +55,8 @@ struct PasswordWrite<'a> {
     principal: &'a str,
     origin: &'a str,
     source: &'a Password,
+    /// Whether the user has a password already.
+    replaces: bool,
     /// With the iterations of a credential that exists.
     mechanisms: BTreeMap<String, Option<u32>>,
 }
@@ -67,6 +71,8 @@ struct Inputs<'a, 'b> {
     rules: &'b Rules,
     /// The super users and the logins of the nodes.
     privileged: BTreeSet<String>,
+    /// A preview with a login that may not change access stands for the run of another caller.
+    is_for_other_caller: bool,
 }
 
 impl Inputs<'_, '_> {
@@ -74,8 +80,8 @@ impl Inputs<'_, '_> {
     fn protection(&self, principal: &str) -> Option<&'static str> {
         match &self.rules.access {
             None => Some("this cluster does not say who the caller and the nodes are"),
-            Some(access) if access.principal == principal => Some("it is the caller"),
-            Some(_) => self.privileged.contains(principal).then_some("it is a super user, or the login of a node"),
+            Some(access) if access.principal == principal && !self.is_for_other_caller => Some("it is the caller"),
+            Some(_) => self.privileged.contains(principal).then_some("it is a super user, or the login of a node or its services"),
         }
     }
 
@@ -85,8 +91,8 @@ impl Inputs<'_, '_> {
 }
 
 impl<'a> AccessPlan<'a> {
-    /// `topics` are those of the same file.
-    pub(crate) async fn new(admin: &Admin, declared: &'a DeclaredAccess, topics: &[DeclaredTopic]) -> Result<Self> {
+    /// `topics` are those of the same declaration.
+    pub(crate) async fn new(admin: &Admin, declared: &'a DeclaredAccess, topics: &[DeclaredTopic], purpose: Purpose) -> Result<Self> {
         let state = AccessState::read(admin).await?;
         let mut rules = Rules::of(admin).await?;
         let brokers = of_each_broker(admin, &rules).await?;
@@ -94,7 +100,9 @@ impl<'a> AccessPlan<'a> {
             access.has_groups |= brokers.values().any(|broker| broker.has_groups);
         }
         let privileged = brokers.values().flat_map(|access| access.super_users.union(&access.node_logins)).cloned().collect_by_insert();
-        let inputs = Inputs { declared, state: &state, rules: &rules, privileged };
+        let may_alter = state.acls.as_ref().and_then(|acls| rules.caller_may(acls, AclOperation::Alter, &AclResource::cluster()));
+        let is_for_other_caller = purpose == Purpose::Preview && may_alter == Some(false);
+        let inputs = Inputs { declared, state: &state, rules: &rules, privileged, is_for_other_caller };
         let mut plan = Self::default();
         let without_groups: Vec<&i32> = brokers.iter().filter(|(_, access)| !access.has_groups).map(|(id, _)| id).collect();
         if (1..brokers.len()).contains(&without_groups.len()) {
@@ -108,8 +116,15 @@ impl<'a> AccessPlan<'a> {
         plan.compare_quotas(&inputs);
         plan.remove_users(&inputs);
         plan.remove_acls(&inputs);
+        plan.check_permissions(&inputs, purpose);
         plan.check_outcome(&inputs, topics);
         Ok(plan)
+    }
+
+    /// One line for each password. They are no changes, because the cluster cannot say whether a password differs.
+    pub(crate) fn password_lines(&self) -> impl Iterator<Item = String> {
+        let remark = |write: &PasswordWrite<'_>| if write.replaces { " (replaces the current one)" } else { "" };
+        self.passwords.iter().map(move |write| format!("write password {}{}", write.principal, remark(write)))
     }
 
     pub(crate) fn password_count(&self) -> usize {
@@ -117,11 +132,11 @@ impl<'a> AccessPlan<'a> {
     }
 
     /// Reads every password that the plan writes, or returns a problem for each that cannot be read.
-    pub(crate) fn read_passwords(&self, directory: &Path) -> std::result::Result<Passwords, Vec<String>> {
+    pub(crate) fn read_passwords(&self) -> std::result::Result<Passwords, Vec<String>> {
         let mut passwords = Vec::new();
         let mut problems = Vec::new();
         for write in &self.passwords {
-            match write.source.read(directory) {
+            match write.source.read() {
                 Ok(password) => passwords.push(password),
                 Err(problem) => problems.push(format!("{}: {}: {problem}", write.origin, write.principal)),
             }
@@ -184,7 +199,7 @@ impl<'a> AccessPlan<'a> {
                 .push(format!("{}: no listener offers {name}, so {principal} cannot log in with it; see `mechanisms`", wanted.origin));
         }
         mechanisms.extend(added.into_iter().map(|name| (name.to_owned(), None)));
-        self.passwords.push(PasswordWrite { principal, origin: &wanted.origin, source, mechanisms });
+        self.passwords.push(PasswordWrite { principal, origin: &wanted.origin, source, replaces: !existing.is_empty(), mechanisms });
     }
 
     fn add_acls(&mut self, Inputs { declared, state, rules, .. }: &Inputs<'_, '_>) {
@@ -278,9 +293,32 @@ impl<'a> AccessPlan<'a> {
         self.removal_count += 1;
     }
 
+    /// Stops a run before its first change if the caller may not make a later one.
+    fn check_permissions(&mut self, Inputs { declared, state, rules, .. }: &Inputs<'_, '_>, purpose: Purpose) {
+        let Some(before) = &state.acls else { return };
+        let lacks = |acls: &BTreeSet<Acl>, operation| rules.caller_may(acls, operation, &AclResource::cluster()) == Some(false);
+        let alters = [self.passwords.len(), self.new_acls.len(), self.removed_acls.len(), self.removed_users.len()] != [0; 4];
+        // Quotas change after the new ACLs are added.
+        let with_new_acls = || before.iter().chain(&self.new_acls).cloned().collect_by_insert();
+        let missing = if alters && lacks(before, AclOperation::Alter) {
+            "Alter"
+        } else if !self.quotas.is_empty() && lacks(&with_new_acls(), AclOperation::AlterConfigs) {
+            "AlterConfigs"
+        } else {
+            return;
+        };
+        let lack = format!("the changes of access need {missing} on the cluster, which this login lacks");
+        match purpose {
+            Purpose::Run => self.problems.push(format!("{}: {lack}", declared.origin)),
+            Purpose::Preview if self.changes.is_empty() => {}
+            Purpose::Preview => self.notes.push(format!("{lack}; only the run can check that its own caller keeps its access")),
+        }
+    }
+
     /// P2, and the warnings under `allow.everyone.if.no.acl.found`.
-    fn check_outcome(&mut self, Inputs { declared, state, rules, .. }: &Inputs<'_, '_>, topics: &[DeclaredTopic]) {
+    fn check_outcome(&mut self, inputs: &Inputs<'_, '_>, topics: &[DeclaredTopic]) {
         use AclOperation::{Alter, AlterConfigs, Describe, DescribeConfigs};
+        let Inputs { declared, state, rules, .. } = inputs;
         let Some(before) = &state.acls else { return };
         let mut after = before.clone();
         after.extend(self.new_acls.iter().cloned());
@@ -296,7 +334,7 @@ impl<'a> AccessPlan<'a> {
         if access.allows_without_acl {
             self.warnings.extend(acl_rules::openings_and_closings(before, &after));
         }
-        if access.is_unrestricted || *before == after {
+        if access.is_unrestricted || inputs.is_for_other_caller || *before == after {
             return;
         }
         let of_cluster = [Alter, Describe, AlterConfigs, DescribeConfigs].map(|operation| (operation, AclResource::cluster()));
@@ -316,13 +354,35 @@ impl<'a> AccessPlan<'a> {
 
 /// The brokers can differ in their logins and their listeners.
 async fn of_each_broker(admin: &Admin, rules: &Rules) -> Result<BTreeMap<i32, Access>> {
-    let mut all = BTreeMap::new();
-    if rules.access.is_some() {
-        for broker in admin.describe_cluster().await?.nodes {
-            all.extend(milena_admin::access::describe(admin, Some(broker.id)).await?.map(|access| (broker.id, access)));
-        }
+    if rules.access.is_none() {
+        return Ok(BTreeMap::new());
     }
-    Ok(all)
+    let brokers = admin.describe_cluster().await?.nodes;
+    let described = try_join_all(brokers.iter().map(|broker| of_broker(admin, broker.id))).await?;
+    Ok(brokers.iter().zip(described).filter_map(|(broker, access)| Some((broker.id, access?))).collect_by_insert())
+}
+
+/// A broker that has just failed or hung is listed until it is fenced. It is then skipped, like one that was down before.
+async fn of_broker(admin: &Admin, id: i32) -> Result<Option<Access>> {
+    let is_unlisted = async || {
+        let listing = tokio::time::timeout(LISTING_INTERVAL, admin.describe_cluster()).await;
+        matches!(listing, Ok(Ok(cluster)) if cluster.nodes.iter().all(|node| node.id != id))
+    };
+    let fenced = async {
+        tokio::time::sleep(LISTING_INTERVAL).await;
+        while !is_unlisted().await {
+            tokio::time::sleep(LISTING_INTERVAL).await;
+        }
+    };
+    let described = tokio::select! {
+        biased;
+        described = milena_admin::access::describe(admin, Some(id)) => described,
+        () = fenced => Ok(None),
+    };
+    match described {
+        Err(_) if is_unlisted().await => Ok(None),
+        described => Ok(described?),
+    }
 }
 
 async fn delete_acls(admin: &Admin, acls: &[Acl]) -> Result<()> {

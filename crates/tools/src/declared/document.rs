@@ -61,6 +61,27 @@ impl Entry {
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Entry>, Fault> {
+    parse_syntax(text).map_err(|mut fault| {
+        let start = text.as_bytes().iter().take(fault.position).rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let line = text[start..].lines().next().unwrap_or_default();
+        fault.problem.extend(line.chars().find_map(look_alike));
+        fault
+    })
+}
+
+/// Names a character that web pages and word processors put in place of a plain one.
+fn look_alike(character: char) -> Option<String> {
+    let (name, remedy) = match character {
+        '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", "replace it with a space"),
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "delete it"),
+        '\u{2018}'..='\u{201f}' => ("a typographic quotation mark", "replace it with a straight one"),
+        _ if character.is_whitespace() && !character.is_ascii() => ("a typographic space", "replace it with a space"),
+        _ => return None,
+    };
+    Some(format!("; the line has {name} (U+{:04X}); {remedy}", u32::from(character)))
+}
+
+fn parse_syntax(text: &str) -> Result<Vec<Entry>, Fault> {
     // A slash begins a comment in some dialects of JSON, and nothing in TOML.
     if text.trim_start().starts_with(['{', '/']) {
         return json_table(text, text, 0);

@@ -136,15 +136,15 @@ fn resource_key(Acl { resource, .. }: &Acl) -> Option<String> {
     is_valid.then(|| format!("{key}{} = {}", if is_prefix { ".prefix" } else { "" }, quoted(&resource.name)))
 }
 
-fn left_out(what: impl std::fmt::Display) -> String {
+pub(super) fn left_out(what: impl std::fmt::Display) -> String {
     format!("# Left out, because a file cannot declare it: {}", printable(what))
 }
 
-fn key(name: &str) -> String {
+pub(super) fn key(name: &str) -> String {
     if name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) { name.to_owned() } else { quoted(name) }
 }
 
 /// JSON's escapes are valid in TOML, which also escapes DEL.
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string().replace('\x7f', "\\u007f")
 }

@@ -1,19 +1,26 @@
-//! What a TOML or JSON file declares: topics, users, ACLs and quotas. `KAFKA_CREATE_TOPICS` declares topics too.
+//! What a TOML or JSON file declares: topics, users, ACLs, quotas and schemas. `KAFKA_CREATE_TOPICS` declares topics too.
 //!
 //! Invariants
-//! - D1: only the topics and options that are named change. No topic is deleted, and access is removed only within the prefixes of `prune`.
+//! - D1: only the topics and options that are named change. No topic or schema is deleted, and access is removed only within the prefixes of `prune`.
 //! - D2: every error about a declaration names its line.
 //! - D3: no message contains a password.
 //!
-//! Reading order: this file (topics), `access` (users), `document` (the two syntaxes), `plan` and `access_plan` (the differences from a
-//! cluster), `export` (the file of a cluster).
+//! Reading order: this file (topics), `access` (users), `schemas`, `document` (the two syntaxes), `files` and `ownership` (several files),
+//! `plan`, `access_plan` and `schema_plan` (the differences from a cluster), `export` and `schema_export` (the file of a cluster).
 
 pub(crate) mod access;
 pub(crate) mod access_plan;
 mod access_state;
 mod document;
 pub(crate) mod export;
+mod files;
+mod ownership;
 pub(crate) mod plan;
+#[cfg(feature = "schemas")]
+mod schema_export;
+#[cfg_attr(not(feature = "schemas"), path = "schemas_disabled.rs")]
+pub(crate) mod schema_plan;
+pub(crate) mod schemas;
 #[cfg(test)]
 mod tests;
 
@@ -27,8 +34,10 @@ use milena_config::topic_config::{self, TopicConfigError};
 
 use self::access::DeclaredAccess;
 use self::document::{Entry, Fault, Node};
+use self::schemas::DeclaredSchemas;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
+const KEYS: [&str; 6] = ["topics", "users", "user_groups", "schemas", "prune", "strict"];
 const LAYOUT: &str = r#"write [topics.orders] in TOML, or {"topics": {"orders": {}}} in JSON"#;
 /// The topic options of Kafka 3 that Kafka 4 has removed, and what to do about each.
 const REMOVED: [(&str, &str); 3] = [
@@ -58,17 +67,26 @@ pub struct DeclarationError {
     problem: String,
 }
 
-/// Everything in one file.
+/// Whether a plan will be carried out. A preview may use a login that can change nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Preview,
+    Run,
+}
+
+/// Everything in one file, or in several that are applied together.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Declaration {
     pub(crate) topics: Vec<DeclaredTopic>,
-    /// `None` for a file that has only topics.
+    /// `None` for a file that has only topics and schemas.
     pub(crate) access: Option<DeclaredAccess>,
+    pub(crate) schemas: DeclaredSchemas,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Declaration {
     /// The file is JSON if it begins with a brace, and otherwise TOML.
-    pub(crate) fn read_file(path: &Path) -> Result<Self, DeclarationError> {
+    fn read_file(path: &Path) -> Result<Self, DeclarationError> {
         let source = path.display().to_string();
         let refuse = |problem: String| DeclarationError { origin: source.clone(), problem };
         if path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
@@ -79,7 +97,11 @@ impl Declaration {
         if read.map_err(|error| refuse(error.to_string()))? as u64 > FILE_BYTES_MAX {
             return Err(refuse(format!("the file is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20)));
         }
-        parse(&source, &milena_config::decode_text(&bytes).map_err(|error| refuse(error.to_string()))?)
+        let mut declaration = parse(&source, &milena_config::decode_text(&bytes).map_err(|error| refuse(error.to_string()))?)?;
+        let directory = path.parent().unwrap_or(Path::new(""));
+        declaration.access.iter_mut().for_each(|access| access.start_paths_at(directory));
+        declaration.schemas.values_mut().for_each(|schema| schema.start_paths_at(directory));
+        Ok(declaration)
     }
 }
 
@@ -87,8 +109,9 @@ impl DeclaredTopic {
     /// Reads a file, which is JSON if it begins with a brace, and otherwise TOML. A file that has more than topics is refused.
     pub fn read_file(path: &Path) -> Result<Vec<Self>, DeclarationError> {
         let declaration = Declaration::read_file(path)?;
-        let problem = "a node creates only topics from a file; use `milena apply` for users, ACLs and quotas".to_owned();
-        declaration.access.map_or(Ok(declaration.topics), |access| Err(DeclarationError { origin: access.origin, problem }))
+        let problem = "a node creates only topics from a file; use `milena apply` for users, ACLs, quotas and schemas".to_owned();
+        let other = declaration.access.map(|access| access.origin).or(declaration.schemas.into_values().next().map(|it| it.origin));
+        other.map_or(Ok(declaration.topics), |origin| Err(DeclarationError { origin, problem }))
     }
 
     /// Reads `NAME[:PARTITIONS[:REPLICAS[:CLEANUP-POLICY]]] [--config NAME=VALUE]...`, an entry of the variable `origin`.
@@ -167,10 +190,11 @@ fn declaration_of(root: &[Entry], origin: &dyn Fn(usize) -> String) -> Result<De
     for entry in root {
         match entry.key.as_str() {
             "topics" => declaration.topics = topics_of(entry, origin)?,
-            "users" | "user_groups" | "prune" => {
+            "schemas" => declaration.schemas = schemas::parse(entry, origin)?,
+            "users" | "user_groups" | "prune" | "strict" => {
                 declaration.access.get_or_insert_with(|| DeclaredAccess::at(origin(entry.position))).add(entry, origin)?;
             }
-            other => return Err(entry.fault(format!("unknown key `{other}`; expected topics, users, user_groups or prune; {LAYOUT}"))),
+            other => return Err(entry.fault(format!("unknown key `{other}`; expected one of {}; {LAYOUT}", KEYS.join(", ")))),
         }
     }
     Ok(declaration)

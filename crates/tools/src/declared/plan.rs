@@ -3,13 +3,16 @@
 use milena_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewTopic, TopicDescription};
 use milena_protocol::ErrorCode;
 
-use super::{DeclaredTopic, normalized};
+use super::{DeclaredTopic, Purpose, normalized};
+use crate::arguments::join;
 use crate::failure::{Failure, Result, rejected};
 
 /// The differences between the declared topics and the cluster.
 #[derive(Default)]
 pub(crate) struct Plan<'a> {
     missing: Vec<&'a DeclaredTopic>,
+    /// Those of `missing` whose names a broker has called invalid.
+    misnamed: Vec<&'a DeclaredTopic>,
     updates: Vec<Update<'a>>,
     /// One line for each change.
     pub(crate) changes: Vec<String>,
@@ -17,6 +20,8 @@ pub(crate) struct Plan<'a> {
     pub(crate) risky_count: usize,
     /// Why the plan cannot be carried out.
     pub(crate) problems: Vec<String>,
+    /// What a preview could not check.
+    pub(crate) notes: Vec<String>,
 }
 
 /// The changes to one existing topic.
@@ -35,10 +40,10 @@ impl<'a> Plan<'a> {
         for topic in topics {
             match (described.remove(&topic.name), options.remove(&ConfigResource::topic(&topic.name))) {
                 (Some(Ok(description)), Some(Ok(options))) => plan.compare(topic, &description, &options),
+                (Some(Err(error)), _) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => plan.create(topic),
                 // The controller explains what is wrong with a name.
-                (Some(Err(error)), _)
-                    if matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException)) =>
-                {
+                (Some(Err(error)), _) if error.code() == Some(ErrorCode::InvalidTopicException) => {
+                    plan.misnamed.push(topic);
                     plan.create(topic);
                 }
                 (Some(Err(error)), _) | (_, Some(Err(error))) => plan.problems.push(topic.remark(error)),
@@ -49,19 +54,36 @@ impl<'a> Plan<'a> {
     }
 
     /// Adds the changes that the controller would refuse to the problems.
-    pub(crate) async fn validate(&mut self, admin: &Admin) -> Result<()> {
+    pub(crate) async fn validate(&mut self, admin: &Admin, purpose: Purpose) -> Result<()> {
+        let mut refusals = Vec::new();
         if !self.missing.is_empty() {
             let mut results = admin.validate_topics(&self.new_topics()).await?;
-            self.problems.extend(self.missing.iter().filter_map(|topic| Some(topic.remark(results.remove(&topic.name)?.err()?))));
+            refusals.extend(self.missing.iter().filter_map(|topic| Some((*topic, results.remove(&topic.name)?.err()?))));
         }
         for Update { topic, partitions, options } in &self.updates {
             if !options.is_empty() {
                 let result = admin.validate_configs(&ConfigResource::topic(&topic.name), options).await;
-                self.problems.extend(result.err().map(|error| topic.remark(error)));
+                refusals.extend(result.err().map(|error| (*topic, error)));
             }
             if let Some(total) = partitions {
-                self.problems.extend(admin.validate_partitions(&topic.name, *total).await.err().map(|error| topic.remark(error)));
+                refusals.extend(admin.validate_partitions(&topic.name, *total).await.err().map(|error| (*topic, error)));
             }
+        }
+        let mut unvalidated = Vec::new();
+        for (topic, error) in refusals {
+            let is_denial = matches!(error.code(), Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed));
+            if !is_denial || purpose == Purpose::Run {
+                self.problems.push(topic.remark(error));
+            } else if self.misnamed.contains(&topic) {
+                self.problems.push(topic.remark("the name is invalid; use up to 249 letters, digits, periods, underscores and hyphens"));
+            } else if unvalidated.last() != Some(&&topic.name) {
+                unvalidated.push(&topic.name);
+            }
+        }
+        if !unvalidated.is_empty() {
+            let names = join(unvalidated, ", ");
+            self.notes
+                .push(format!("the cluster did not validate the changes of these topics, because this login may not make them: {names}"));
         }
         Ok(())
     }

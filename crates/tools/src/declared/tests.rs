@@ -4,6 +4,7 @@ use super::plan::may_delete_records;
 use super::*;
 
 mod access;
+mod teams;
 
 fn parse(source: &str, text: &str) -> Result<Vec<DeclaredTopic>, DeclarationError> {
     super::parse(source, text).map(|declaration| declaration.topics)

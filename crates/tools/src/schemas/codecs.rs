@@ -9,7 +9,7 @@ use milena_schema::wire::{Part, SchemaId};
 use milena_schema::{Definition, ErrorKind, Format, file};
 
 use super::discovery::{self, DEFAULT_URL};
-use super::imports::{Imports, Unregistered};
+use super::imports::{Imports, Registrar};
 use super::proto_file::ProtoFile;
 use super::{Address, Converted, Decoding, Encoding, KeptSchemas, Notation, SchemaNames, URL, is_option};
 use crate::connect::Settings;
@@ -209,7 +209,8 @@ impl Encoder {
                 Some((path, Err(_))) => {
                     let path = Path::new(path);
                     let mut definition = definition(path, None)?;
-                    Imports::new(&client, path, &[], Unregistered::Register).resolve(&mut definition, path, context)?;
+                    let subject = format!("{topic}-{}", part.name());
+                    Imports::new(&mut Registrar { client: &client, context }).resolve(&subject, &mut definition, path, &[])?;
                     // `prepare` reports an invalid schema, with the registry's reason.
                     (Ok(client.parse(&definition).map(|schema| schema.message_names()).unwrap_or_default()), codec.schema(definition))
                 }

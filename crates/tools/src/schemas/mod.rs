@@ -1,9 +1,11 @@
-//! What `produce` and `consume` need of a schema registry. A build without the feature `schemas` parses the flags, and then refuses.
+//! What the tools need of a schema registry. A build without the feature `schemas` parses the flags, and then refuses.
 
 #[cfg_attr(not(feature = "schemas"), path = "disabled.rs")]
 mod codecs;
 #[cfg(feature = "schemas")]
 mod discovery;
+#[cfg(feature = "schemas")]
+pub(crate) mod forecast;
 #[cfg(feature = "schemas")]
 mod health;
 #[cfg(feature = "schemas")]
@@ -12,6 +14,8 @@ pub(crate) mod imports;
 mod kept;
 #[cfg(feature = "schemas")]
 mod proto_file;
+#[cfg(feature = "schemas")]
+pub(crate) mod subjects;
 
 pub use milena_admin::health::RegistryHealth;
 

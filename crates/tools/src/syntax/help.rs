@@ -17,7 +17,7 @@ const GROUPS: &[(&str, &[(&str, &str)])] = &[
     ]),
     ("Topics and records", &[
         ("topics", "List, describe, create, alter and delete topics"),
-        ("apply", "Make the topics, users, ACLs and quotas match a file"),
+        ("apply", "Make topics, users, ACLs, quotas and schemas match files"),
         ("deleted-topics", "List, undelete and purge deleted topics"),
         ("produce", "Send lines of standard input as records"),
         ("consume", "Print the records of a topic"),

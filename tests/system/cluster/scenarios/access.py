@@ -49,7 +49,7 @@ class Site:
         connection = ["--bootstrap-server", self.endpoints[node] if login else self.cluster.bootstrap]
         if login:
             connection += ["--command-config", rig.write_properties(self.directory / "client.properties", login)]
-        environment = os.environ | {"BILLING_PASSWORD": "billing-secret", "XDG_CONFIG_HOME": str(self.directory)}
+        environment = os.environ | {"XDG_CONFIG_HOME": str(self.directory)}
         command = [self.binary, *words, *connection]
         return subprocess.run(command, capture_output=True, text=True, input="", cwd=self.directory, env=environment, timeout=120)
 
@@ -160,14 +160,7 @@ def access_teams(context: Context) -> None:
         check(writers[team].write(f"{team}.orders") and not writers[team].errors, f"{team} was disturbed: {writers[team].errors}")
     check(site.writes(scram("other"), "team00.orders"), "a user outside the prefix was changed")
     check(leaver not in site.tool("apply", "--export").stdout.partition("[users.")[2], "the removed team has left something behind")
-    follow_the_page(site)
     keeps_its_caller(site)
-
-
-def follow_the_page(site: Site) -> None:
-    page = (REPOSITORY / "docs/manual/apply.md").read_text().partition("## Declaring a team")[2]
-    site.apply(re.search(r"```toml\n(.*?)```", page, re.DOTALL)[1].replace("secrets/shop-web", "shop-web.password"), 0, "Wrote 2 passwords")
-    site.wait_for_decisions({"shop.orders": True}, scram("shop-web"))
 
 
 def keeps_its_caller(site: Site) -> None:

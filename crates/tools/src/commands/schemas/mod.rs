@@ -2,6 +2,7 @@
 
 mod import;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use milena_schema::client::{Method, RegistryClient};
@@ -11,9 +12,10 @@ use serde_json::{Value, json};
 use crate::arguments::Output;
 use crate::connect::Connection;
 use crate::context::Context;
-use crate::failure::{Failure, Result, rejected};
-use crate::schemas::imports::{Imports, Unregistered, registered_version};
-use crate::schemas::{Address, client, definition, failure};
+use crate::failure::{Result, rejected};
+use crate::schemas::forecast::{Forecast, Verdict};
+use crate::schemas::imports::{Destination, Imports, Registrar};
+use crate::schemas::{Address, client, definition, failure, subjects};
 use crate::table::Table;
 
 /// Register, inspect, delete and import schemas.
@@ -134,12 +136,7 @@ pub(crate) async fn run(Arguments { connection, address, command }: Arguments, c
             }?;
             if output.is_json() { context.json(&entry) } else { outln!(context, "{}", text(&entry["schema"]).trim_end()) }
         }
-        Command::Register(candidate) => {
-            let definition = candidate.definition(&client, Unregistered::Register, context)?;
-            let registered = candidate.post(&client, &["subjects", &candidate.subject, "versions"], &definition)?;
-            let version = registered["version"].as_i64().map(|number| format!(" as version {number}")).unwrap_or_default();
-            outln!(context, "{} has the schema with ID {}{version}.", candidate.subject, registered["id"]);
-        }
+        Command::Register(candidate) => candidate.register(&client, context)?,
         Command::Check(candidate) => candidate.check(&client, context)?,
         Command::Delete { subject, number, permanent } => {
             let path: Vec<&str> = ["subjects", &subject].into_iter().chain(number.iter().flat_map(|number| ["versions", number])).collect();
@@ -197,36 +194,64 @@ fn list(client: &RegistryClient, subject: Option<&str>, includes_deleted: bool, 
 }
 
 impl Candidate {
-    fn definition(&self, client: &RegistryClient, unregistered: Unregistered, context: &mut Context) -> Result<Definition> {
+    /// Passes the imports to `destination`.
+    fn definition(&self, destination: &mut dyn Destination) -> Result<Definition> {
         let mut definition = definition(&self.file, self.kind)?;
         definition.references.retain(|own| self.reference.iter().all(|given| given.name != own.name));
         definition.references.extend_from_slice(&self.reference);
-        Imports::new(client, &self.file, &self.proto_path, unregistered).resolve(&mut definition, &self.file, context)?;
+        Imports::new(destination).resolve(&self.subject, &mut definition, &self.file, &self.proto_path)?;
         Ok(definition)
     }
 
-    fn check(&self, client: &RegistryClient, context: &mut Context) -> Result<()> {
+    fn register(&self, client: &RegistryClient, context: &mut Context) -> Result<()> {
         let subject = &self.subject;
-        let definition = self.definition(client, Unregistered::Check, context)?;
-        let verdict = self.post(client, &["compatibility", "subjects", subject, "versions"], &definition)?;
-        if verdict["is_compatible"] == true {
-            outln!(context, "The schema is compatible with {subject}.");
-            if client.versions(subject).is_ok_and(|versions| versions.is_empty()) {
-                context.warn(format!("the subject {subject} does not exist, so the schema was compared with nothing"));
-            }
-        } else if let Some(version) = registered_version(client, subject, &definition, self.normalize)? {
-            // Registering it again changes nothing, however it compares with the latest version.
-            outln!(context, "{subject} has the schema already, as version {version}.");
-        } else {
-            let reasons: String = items(&verdict["messages"]).iter().map(|message| format!("\n  {}", text(message))).collect();
-            return rejected(format!("the schema is incompatible with {subject}{reasons}"));
+        let definition = json!(self.definition(&mut Registrar { client, context })?);
+        let query = [("normalize", flag(self.normalize)), ("verbose", "true")];
+        let registered = client.request(Method::POST, &["subjects", subject, "versions"], &query, Some(&definition)).map_err(failure)?;
+        let version = registered["version"].as_i64().and_then(|number| i32::try_from(number).ok());
+        let place = version.map(|number| format!(" as version {number}")).unwrap_or_default();
+        outln!(context, "{subject} has the schema with ID {}{place}.", registered["id"]);
+        // The registration has succeeded, even if this login cannot list the versions.
+        if let (Some(version), Ok(mut later)) = (version, client.versions(subject)) {
+            later.retain(|number| *number > version);
+            subjects::superseded(subject, version, &later).into_iter().for_each(|warning| context.warn(warning));
         }
         Ok(())
     }
 
-    fn post(&self, client: &RegistryClient, path: &[&str], definition: &Definition) -> Result<Value> {
-        let body = serde_json::to_value(definition).map_err(|error| Failure::Rejected(error.to_string()))?;
-        client.request(Method::POST, path, &[("normalize", flag(self.normalize)), ("verbose", "true")], Some(&body)).map_err(failure)
+    fn check(&self, client: &RegistryClient, context: &mut Context) -> Result<()> {
+        let subject = &self.subject;
+        let mut forecast = Forecast::new(client, BTreeMap::new());
+        let definition = self.definition(&mut forecast)?;
+        for import in forecast.steps().iter().filter(|step| step.is_new()) {
+            if let Verdict::Incompatible { reasons } = &import.verdict {
+                return rejected(format!("the import {} is incompatible with its subject{}", import.subject, subjects::indented(reasons)));
+            }
+            context.note(format!("The import {} would be registered as version {}.", import.subject, import.version));
+        }
+        let step = forecast.add(subject, definition, self.normalize)?;
+        match &step.verdict {
+            Verdict::Incompatible { reasons } => {
+                return rejected(format!("the schema is incompatible with {subject}{}", subjects::indented(reasons)));
+            }
+            // Registering it again changes nothing, however it compares with the latest version.
+            Verdict::Known { later } if let Some(warning) = subjects::superseded(subject, step.version, later) => {
+                outln!(context, "{subject} has the schema already, as version {}.", step.version);
+                context.warn(warning);
+            }
+            Verdict::Known { .. } | Verdict::Compatible => outln!(context, "The schema is compatible with {subject}."),
+            Verdict::First => {
+                outln!(context, "The schema is compatible with {subject}.");
+                context.warn(format!("the subject {subject} does not exist, so the schema was compared with nothing"));
+            }
+        }
+        // Not an error, because a pipeline may lift the mode between its check and its registration.
+        for step in forecast.steps().iter().filter(|step| step.is_new()) {
+            if let Some(obstacle) = subjects::mode_obstacle(client, &step.subject)? {
+                context.warn(format!("{}: {obstacle}", step.subject));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -93,7 +93,9 @@ fn is_declaration(path: &Path) -> io::Result<bool> {
     std::fs::File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
     // This also drops a byte order mark, and the zeros of UTF-16.
     head.retain(u8::is_ascii_graphic);
-    Ok(KEYS.iter().any(|key| head.starts_with(format!("{{\"{key}\":").as_bytes())))
+    // A declaration that begins with a comment must be refused, and not skipped.
+    let start = head.windows(2).position(|pair| pair == b"{\"").unwrap_or(0);
+    Ok(KEYS.iter().any(|key| head[start..].starts_with(format!("{{\"{key}\":").as_bytes())))
 }
 
 /// A pipe has no canonical path.

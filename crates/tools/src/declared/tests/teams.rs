@@ -91,6 +91,8 @@ fn a_directory_stands_for_its_declarations_and_paths_start_at_each_file() {
     let declaration = Declaration::read(&[path("a.toml"), path(""), path("b")]).unwrap();
     assert_eq!((declaration.topics.len(), declaration.schemas["s"].file.clone()), (1, Some(path("b/s.json"))));
     assert!(Declaration::read(&[path("empty")]).unwrap_err().to_string().contains("the directory has no .toml file"));
+    std::fs::write(path("b/c.json"), "// note\n{\"users\": {}}").unwrap();
+    assert!(Declaration::read(&[path("b")]).unwrap_err().to_string().contains("c.json:1: invalid JSON"));
 }
 
 #[test]

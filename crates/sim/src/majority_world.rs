@@ -142,8 +142,8 @@ impl Run {
         self.mend_disks();
         let brokers = self.cluster.broker_ids();
         self.start(self.cluster.ids().into_iter().filter(|id| !brokers.contains(id)).collect()).await;
-        for place in &self.order.clone()[..2] {
-            self.start(vec![replicas[*place]]).await;
+        for place in self.order.into_iter().take(2) {
+            self.start(vec![replicas[place]]).await;
             let pause = self.random.duration(&(Duration::ZERO..=RECOVERY_TIME));
             self.cluster.os().clock.sleep(pause).await;
         }

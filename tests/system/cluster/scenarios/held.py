@@ -188,7 +188,9 @@ def disk_runbook(context: Context) -> None:
         check(result.returncode == 0, f"`milena {' '.join(words)}` failed: {result.stdout}{result.stderr}")
         return result.stdout + result.stderr
 
-    find, *remedies = runbook("MilenaDiskFilling")
+    # `tiered_runbook` tests the first remedy. Each of the others gets the topic that fills the disk here.
+    find = ["log-dirs", "--describe"]
+    remedies = [["logs" if word in ("events", "scratch") else word for word in words] for words in runbook("MilenaDiskFilling")[1:]]
     check(len(remedies) == 2, f"the runbook has the remedies {remedies}")
     for remedy in remedies:
         # The record is older than the runbook's retention, and younger than the default.

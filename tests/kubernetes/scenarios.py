@@ -193,18 +193,22 @@ def previous(space: Namespace) -> None:
 
 def obstacles(space: Namespace) -> None:
     """A new installation has the Job by default. It stops at the first crashing pod, and at a partition with one replica."""
-    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}, logs: {partitions: 1, retention.ms: 2d}}")
     space.run("helm install events deploy/helm/milena --values values.yaml")
+    space.fails(rf"{UPGRADE} --set 'topics.logs.retention\.ms=1d'", "topics", "topicsJob.confirm=true")
     with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
         pods = space.pod_ids()
-        space.fails(f"{UPGRADE} --set podSecurityContext.runAsUser=20002", "restart", "cannot start")
+        topics = r"'topics.logs.retention\.ms=1d,topics.logs.partitions=2,topicsJob.confirm=true'"
+        space.fails(f"{UPGRADE} --set podSecurityContext.runAsUser=20002 --set {topics}", "restart", "cannot start")
+        check("retention.ms=86400000" in space.milena("topics describe logs"), "the failed restart has blocked the topics")
         check(len(space.pod_ids() & pods) == 2, "the fault has spread")
         check("runAsUser: 10001" in space.run(f"kubectl logs {NODES}"), "the crashing node gives no remedy")
         space.run("helm rollback events 1")
         check(space.count_ready() == 3, "the rollback has left the faulty pod")
+        check("retention.ms=172800000" in space.milena("topics describe logs"), "the rollback has left the lower retention")
         workload.verify("a rollback of a failed upgrade")
     space.milena("topics create single --replication-factor 1")
-    space.fails(f"{UPGRADE} --set podAnnotations.restart=now,topics.later.partitions=1", "restart", "allowDowntime")
+    space.fails(f"{UPGRADE} --set podAnnotations.restart=2,topics.later.partitions=1,topics.logs.partitions=2", "restart", "allowDowntime")
     check("later" in space.milena("topics --list"), "the failed restart has blocked the topics")
 
 

@@ -78,7 +78,8 @@ external:
   enabled: false
   # NodePort, LoadBalancer, or ClusterIP behind a proxy of your own.
   type: NodePort
-  # The host that each broker advertises, such as kafka-{id}.example.com. With NodePort it defaults to the IP address of the pod's node.
+  # The host that each broker advertises, such as kafka-{id}.example.com. With NodePort it defaults to the IP address of the pod's node,
+  # but `security.enabled` requires it, for the certificate.
   host: ""
   # One host for each broker, instead of `host`.
   hosts: []
@@ -124,7 +125,7 @@ rollingRestart:
 upgradeCheck:
   enabled: false
 
-# After each installation and upgrade, a Job runs `milena apply` with these, such as {orders: {partitions: 6, retention.ms: 30d}}.
+# After each installation, upgrade and rollback, a Job runs `milena apply` with these, such as {orders: {partitions: 6, retention.ms: 30d}}.
 topics: {}
 # Such as {billing: {password: {file: /etc/milena-passwords/teams/billing}, acls: [{role: producer, topic: orders}]}}.
 users: {}
@@ -139,6 +140,15 @@ topicsJob:
   clientSecret: ""
   # The names of Secrets. Each key of one is the file /etc/milena-passwords/SECRET/KEY.
   passwordSecrets: []
+
+# For the pods of all the chart's Jobs. An injected sidecar keeps a Job from ending, so switch the injection off here.
+jobs:
+  podLabels: {}
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
 
 # Only the nodes can reach the ports 9093 and 9094. The ports of clients and metrics stay open. Needs a network plugin that enforces policies.
 networkPolicy:
@@ -172,6 +182,8 @@ console:
   allowedHosts: []
   extraVolumes: []
   extraVolumeMounts: []
+  podLabels: {}
+  podAnnotations: {}
   resources:
     requests:
       cpu: 50m

@@ -66,6 +66,28 @@ tolerations: {{ toJson .Values.tolerations }}
 securityContext: {{ toJson .Values.podSecurityContext }}
 {{- end }}
 
+{{/* A map with all values as strings, as labels and annotations need them. */}}
+{{- define "milena.texts" -}}
+{{- $texts := dict }}
+{{- range $name, $value := . }}{{ $texts = set $texts $name (ternary $value (toJson $value) (kindIs "string" $value)) }}{{ end }}
+{{- toYaml $texts }}
+{{- end }}
+
+{{/* The metadata of a Job's pod. Takes the context and the pod's own labels. */}}
+{{- define "milena.jobPodMetadata" -}}
+{{- $jobs := (first .).Values.jobs | default dict -}}
+labels:
+  {{- last . | nindent 2 }}
+  {{- with $jobs.podLabels }}{{ include "milena.texts" . | nindent 2 }}{{ end }}
+{{- with $jobs.podAnnotations }}
+annotations: {{- include "milena.texts" . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "milena.jobResources" -}}
+{{ (.Values.jobs).resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson }}
+{{- end }}
+
 {{/* A map as the lines of a properties file. */}}
 {{- define "milena.lines" -}}
 {{- range $name, $value := . }}

@@ -52,9 +52,12 @@ spec:
     matchLabels: {{- include "milena.console.labels" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "milena.console.labels" . | nindent 8 }}
+      labels:
+        {{- include "milena.console.labels" . | nindent 8 }}
+        {{- with .Values.console.podLabels }}{{ include "milena.texts" . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ sha256sum $properties | quote }}
+        {{- with .Values.console.podAnnotations }}{{ include "milena.texts" . | nindent 8 }}{{ end }}
     spec:
       {{- include "milena.pod" . | nindent 6 }}
       automountServiceAccountToken: false

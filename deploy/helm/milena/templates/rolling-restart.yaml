@@ -52,9 +52,8 @@ data:
     {{- .Files.Get "scripts/delete-pod.sh" | trim | nindent 4 }}
   restart: |
     {{- .Files.Get "scripts/restart.sh" | trim | nindent 4 }}
+{{- $appliesTopics := include "milena.topics.file" . }}
 {{- range $suffix, $hook := dict "restart" "post-upgrade" "rollback" "post-rollback" }}
-{{- /* A rollback does not change topics. */}}
-{{- $appliesTopics := and (eq $hook "post-upgrade") (include "milena.topics.file" $) }}
 ---
 apiVersion: batch/v1
 kind: Job
@@ -71,8 +70,7 @@ spec:
   # Another attempt skips the pods that are up to date, and stops no pod while the cluster cannot spare it.
   {{- include "milena.retries" $ | nindent 2 }}
   template:
-    metadata:
-      labels: {{- include "milena.restart.labels" $ | nindent 8 }}
+    metadata: {{- include "milena.jobPodMetadata" (list $ (include "milena.restart.labels" $)) | nindent 6 }}
     spec:
       {{- include "milena.pod" $ | nindent 6 }}
       serviceAccountName: {{ $name }}
@@ -87,13 +85,13 @@ spec:
             - { name: REPLICAS, value: {{ int $.Values.replicas | quote }} }
             - { name: TIMEOUT, value: {{ $restart.timeoutSeconds | default 600 | int | quote }} }
             - { name: KEEP_ENDPOINT, value: {{ include "milena.servesHttp" $ | quote }} }
+            - { name: HOOK, value: {{ $hook }} }
             - { name: TOPICS_CLIENT, value: /etc/milena-topics-client }
             - name: CONNECTION
               value: --bootstrap-server {{ include "milena.bootstrapServers" $ }}{{ if $client }} --command-config /etc/milena-client/client.properties{{ end }}
             - name: ACCEPTED
               value: "{{ if $restart.allowDowntime }}--allow-downtime{{ end }}{{ if $restart.allowSecurityChange }} --allow-security-change{{ end }}"
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
+          resources: {{ include "milena.jobResources" $ }}
           volumeMounts:
             - { name: scripts, mountPath: /etc/milena, readOnly: true }
             {{- include "milena.caMount" $ | indent 12 }}
@@ -115,7 +113,7 @@ spec:
           secret: { secretName: {{ quote . }} }
         {{- end }}
         {{- if $appliesTopics }}
-        {{- include "milena.topics.volumes" $ | nindent 8 }}
+        {{- include "milena.topics.volumes" (list $ true) | nindent 8 }}
         {{- with $topicsClient }}
         - name: topics-client
           secret: { secretName: {{ quote . }} }

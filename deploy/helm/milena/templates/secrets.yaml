@@ -51,8 +51,7 @@ metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
 spec:
   {{- include "milena.retries" . | nindent 2 }}
   template:
-    metadata:
-      labels: {{- include "milena.secrets.labels" . | nindent 8 }}
+    metadata: {{- include "milena.jobPodMetadata" (list $ (include "milena.secrets.labels" $)) | nindent 6 }}
     spec:
       {{- include "milena.pod" . | nindent 6 }}
       serviceAccountName: {{ $nodes }}-secrets
@@ -74,6 +73,5 @@ spec:
               value: "{{ if $generates }}{{ include "milena.secrets.hosts" (include "milena.nodeHosts" .) }}{{ end }}"
             - name: CONSOLE_HOSTS
               value: "{{ if and $generates (.Values.console).enabled }}{{ include "milena.secrets.hosts" (include "milena.consoleHosts" .) }}{{ end }}"
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
+          resources: {{ include "milena.jobResources" $ }}
 {{- end }}

@@ -26,7 +26,7 @@ spec:
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
         checksum/config: {{ print (include "milena.properties" .) (include "milena.start" .) | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- with .Values.podAnnotations }}{{ include "milena.texts" . | nindent 8 }}{{ end }}
     spec:
       {{- include "milena.pod" . | nindent 6 }}
       automountServiceAccountToken: false

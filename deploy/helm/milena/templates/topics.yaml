@@ -20,12 +20,14 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- end }}
 {{- end }}
 
+{{/* Takes the context, and whether the pod may start without these objects. */}}
 {{- define "milena.topics.volumes" -}}
+{{- $isOptional := last . -}}
 - name: topics
-  configMap: { name: {{ include "milena.name" . }}-topics }
-{{- range $index, $secret := (.Values.topicsJob).passwordSecrets }}
+  configMap: { name: {{ include "milena.name" (first .) }}-topics, optional: {{ $isOptional }} }
+{{- range $index, $secret := ((first .).Values.topicsJob).passwordSecrets }}
 - name: passwords-{{ $index }}
-  secret: { secretName: {{ quote $secret }} }
+  secret: { secretName: {{ quote $secret }}, optional: {{ $isOptional }} }
 {{- end }}
 {{- end }}
 
@@ -58,44 +60,59 @@ data:
         [ "$brokers" -lt {{ int .Values.replicas }} ] && [ $(($(date +%s) - began)) -lt "${PATIENCE:-$limit}" ] || break
         sleep 2
     done
-    exec milena apply /etc/milena-topics/topics.json "$@"{{ if $job.confirm }} --yes{{ end }}
+    file=/etc/milena-topics/topics.json
+    # A rollback cannot remove the partitions that a later revision has added.
+    if [ "${HOOK:-}" = post-rollback ]; then
+        milena topics describe --output json "$@" >/dev/shm/live.json
+        jq --slurpfile live /dev/shm/live.json 'reduce $live[0][] as $it (.;
+            if (.topics[$it.topic].partitions | tonumber? // infinite) < $it.partition_count
+            then .topics[$it.topic].partitions = $it.partition_count else . end)' $file >/dev/shm/topics.json
+        file=/dev/shm/topics.json
+    fi
+    {{- if $job.confirm }}
+    exec milena apply $file "$@" --yes
+    {{- else }}
+    milena apply $file "$@" || { echo "To confirm changes with --yes, upgrade with topicsJob.confirm=true."; exit 1; }
+    {{- end }}
+{{- range $suffix, $hook := dict "topics" "post-install,post-upgrade" "reapply" "post-rollback" }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}
-  labels: {{- include "milena.topics.labels" . | nindent 4 }}
+  name: {{ include "milena.name" $ }}-{{ $suffix }}
+  labels: {{- include "milena.topics.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook: {{ $hook }}
     # After the rolling restart, because a topic may need a new broker option.
     helm.sh/hook-weight: "1"
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   backoffLimit: 1
   template:
-    metadata:
-      labels: {{- include "milena.topics.labels" . | nindent 8 }}
+    metadata: {{- include "milena.jobPodMetadata" (list $ (include "milena.topics.labels" $)) | nindent 6 }}
     spec:
-      {{- include "milena.pod" . | nindent 6 }}
+      {{- include "milena.pod" $ | nindent 6 }}
       automountServiceAccountToken: false
       restartPolicy: Never
       containers:
         - name: topics
-          {{- include "milena.container" . | nindent 10 }}
+          {{- include "milena.container" $ | nindent 10 }}
           command: [/bin/sh, -eu, /etc/milena-topics/apply]
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
+          env:
+            - { name: HOOK, value: {{ quote $hook }} }
+          resources: {{ include "milena.jobResources" $ }}
           volumeMounts:
-            {{- include "milena.topics.mounts" . | nindent 12 }}
-            {{- include "milena.caMount" . | indent 12 }}
+            {{- include "milena.topics.mounts" $ | nindent 12 }}
+            {{- include "milena.caMount" $ | indent 12 }}
             {{- if $client }}
             - { name: client, mountPath: /etc/milena-client, readOnly: true }
             {{- end }}
       volumes:
-        {{- include "milena.topics.volumes" . | nindent 8 }}
-        {{- include "milena.caVolume" . | indent 8 }}
+        {{- include "milena.topics.volumes" (list $ false) | nindent 8 }}
+        {{- include "milena.caVolume" $ | indent 8 }}
         {{- with $client }}
         - name: client
           secret: { secretName: {{ quote . }} }
         {{- end }}
+{{- end }}
 {{- end }}

@@ -1,9 +1,12 @@
 {{/* The checks of milena.checkUpgrade, for the tools that render the chart without access to the cluster. */}}
+{{- define "milena.check.labels" -}}
+app.kubernetes.io/name: milena-check
+app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
+{{- end }}
+
 {{- define "milena.check.metadata" -}}
 name: {{ include "milena.name" . }}-check
-labels:
-  app.kubernetes.io/name: milena-check
-  app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
+labels: {{- include "milena.check.labels" . | nindent 2 }}
 annotations:
   # Argo CD runs such a hook before every sync.
   helm.sh/hook: pre-upgrade,pre-rollback
@@ -45,10 +48,7 @@ metadata: {{- include "milena.check.metadata" . | nindent 2 }}
 spec:
   backoffLimit: 0
   template:
-    metadata:
-      labels:
-        app.kubernetes.io/name: milena-check
-        app.kubernetes.io/instance: {{ quote $nodes }}
+    metadata: {{- include "milena.jobPodMetadata" (list $ (include "milena.check.labels" $)) | nindent 6 }}
     spec:
       {{- include "milena.pod" . | nindent 6 }}
       serviceAccountName: {{ $nodes }}-check
@@ -70,6 +70,5 @@ spec:
             - name: PROBLEMS
               value: |
                 {{- .Files.Get "upgrade-check.jq" | trim | nindent 16 }}
-          resources:
-            requests: { cpu: 50m, memory: 64Mi }
+          resources: {{ include "milena.jobResources" $ }}
 {{- end }}

@@ -200,7 +200,7 @@ def obstacles(space: Namespace) -> None:
         pods = space.pod_ids()
         topics = r"'topics.logs.retention\.ms=1d,topics.logs.partitions=2,topicsJob.confirm=true'"
         space.fails(f"{UPGRADE} --set podSecurityContext.runAsUser=20002 --set {topics}", "restart", "cannot start")
-        check("retention.ms=86400000" in space.milena("topics describe logs"), "the failed restart has blocked the topics")
+        check("172800000 -> 86400000" in space.run("kubectl logs job/events-restart"), "the failed restart has blocked the topics")
         check(len(space.pod_ids() & pods) == 2, "the fault has spread")
         check("runAsUser: 10001" in space.run(f"kubectl logs {NODES}"), "the crashing node gives no remedy")
         space.run("helm rollback events 1")
@@ -223,7 +223,7 @@ def full_disks(space: Namespace, *values: str, ready: int = 0) -> None:
         workload.verify("an installation on small disks")
         flood = space.attempt("""kubectl exec events-0 -- kafka-producer-perf-test.sh --topic logs --num-records 5000 \\
             --record-size 100000 --throughput 300 --producer-props bootstrap.servers=events:9092 \\
-            delivery.timeout.ms=10000 request.timeout.ms=8000""")
+            delivery.timeout.ms=10000 request.timeout.ms=8000 buffer.memory=4194304""")
         check("disk is full" in flood.stdout + flood.stderr, f"the disks did not fill: {flood.stdout[-500:]}{flood.stderr[-500:]}")
         time.sleep(30)
         check(space.count_ready() == ready, f"{space.count_ready()} pods are ready with full disks")

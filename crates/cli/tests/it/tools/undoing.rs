@@ -66,7 +66,8 @@ fn status_warns_of_a_misspelt_option_until_it_is_removed() {
     let status = broker.tool("cluster status").succeeded();
     assert!((status.stdout + &status.stderr).contains("milena.audit.enabled is not a broker option"));
     broker.tool(&format!("{alter} --delete-config milena.audit.enabled")).succeeded();
-    assert!(broker.tool("cluster status").succeeded().stdout.contains("No problems found.\n"));
+    let status = broker.tool("cluster status").succeeded().stdout;
+    assert!(status.contains("No problems found") && !status.contains("milena.audit.enabled"), "{status}");
 }
 
 #[test]

@@ -139,7 +139,10 @@ impl Schema {
     pub fn comparable_texts(&self) -> (String, Option<String>) {
         match &self.0 {
             Parsed::Avro(avro) => (avro.normalized_text(), avro.comparable_text()),
-            Parsed::Protobuf(protobuf) => (protobuf.sorted_text(), Some(protobuf.qualified_text())),
+            Parsed::Protobuf(protobuf) => {
+                let (sorted, qualified) = protobuf.comparable_texts();
+                (sorted, Some(qualified))
+            }
             Parsed::Json(json) => (json.normalized_text(), None),
         }
     }

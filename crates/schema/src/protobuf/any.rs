@@ -61,7 +61,7 @@ pub(super) fn from_json_with_unknown_types(descriptor: &MessageDescriptor, mut j
 }
 
 fn with_wrappers(descriptor: &MessageDescriptor) -> Result<MessageDescriptor> {
-    let mut imports = Imports { pool: descriptor.parent_pool().clone() };
+    let mut imports = Imports { pool: descriptor.parent_pool().clone(), has_dropped_options: false };
     imports.add_built_in("google/protobuf/wrappers.proto")?;
     Ok(imports.pool.get_message_by_name(descriptor.full_name()).expect("the pool has only gained a file"))
 }

@@ -1,7 +1,7 @@
 //! Converts a serialized `FileDescriptorProto` to text. Python's and JavaScript's serializers send this form.
 
-use prost::Message;
-use prost_reflect::{DynamicMessage, Kind, MapKey, ReflectMessage, Value};
+use prost::{DecodeError, Message};
+use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MapKey, ReflectMessage, Value};
 use prost_types::uninterpreted_option::NamePart;
 use prost_types::{DescriptorProto, FileDescriptorProto, UninterpretedOption};
 
@@ -11,7 +11,6 @@ use super::{FILE_NAME, print};
 use crate::{Error, Result};
 
 pub(super) fn to_text(bytes: &[u8], mut imports: Imports) -> Result<String> {
-    let invalid = |error| Error::schema(format_args!("the schema is neither .proto text nor a base64 FileDescriptorProto: {error}"));
     let mut plain = FileDescriptorProto::decode(bytes).map_err(invalid)?;
     if !["", "proto2", "proto3"].contains(&plain.syntax()) {
         return Err(Error::schema("only proto2 and proto3 are supported; editions are not"));
@@ -25,7 +24,12 @@ pub(super) fn to_text(bytes: &[u8], mut imports: Imports) -> Result<String> {
     // The last occurrence of a field wins. The file joins the pool so that the options that it declares can be decoded.
     let name = FileDescriptorProto { name: Some(FILE_NAME.to_owned()), ..Default::default() }.encode_to_vec();
     imports.pool.decode_file_descriptor_proto(&[bytes, &name].concat()[..]).map_err(Error::schema)?;
-    let descriptor = imports.pool.get_message_by_name("google.protobuf.FileDescriptorProto");
+    Ok(print::file(&with_option_values(bytes, &imports.pool)?, print::Style::Written))
+}
+
+/// Decodes a file whose options `pool` declares. Each option gets the one spelling that depends only on its value.
+pub(super) fn with_option_values(bytes: &[u8], pool: &DescriptorPool) -> Result<FileDescriptorProto> {
+    let descriptor = pool.get_message_by_name("google.protobuf.FileDescriptorProto");
     let mut file = DynamicMessage::decode(descriptor.ok_or_else(|| imports::missing("descriptor.proto"))?, bytes).map_err(invalid)?;
     file.clear_field_by_name("source_code_info");
     uninterpret(&mut file)?;
@@ -33,7 +37,11 @@ pub(super) fn to_text(bytes: &[u8], mut imports: Imports) -> Result<String> {
     drop_default_json_names(&mut file.message_type);
     file.extension.iter_mut().for_each(|field| field.json_name = None);
     imports::check_supported(&mut file)?;
-    Ok(print::file(&file, print::Style::Written))
+    Ok(file)
+}
+
+fn invalid(error: DecodeError) -> Error {
+    Error::schema(format_args!("the schema is neither .proto text nor a base64 FileDescriptorProto: {error}"))
 }
 
 /// Replaces all options by the uninterpreted form that the parser of text produces.

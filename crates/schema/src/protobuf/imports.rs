@@ -19,11 +19,13 @@ const MAX_NAME_BYTES: usize = 512;
 
 pub(super) struct Imports {
     pub(super) pool: DescriptorPool,
+    /// Whether the file that was resolved last is in the pool without its options, because they are invalid.
+    pub(super) has_dropped_options: bool,
 }
 
 impl Imports {
     pub(super) fn new(origin: Origin, references: &[Source<'_>]) -> Result<Self> {
-        let mut imports = Self { pool: DescriptorPool::new() };
+        let mut imports = Self { pool: DescriptorPool::new(), has_dropped_options: false };
         for source in references {
             if imports.add_built_in(source.name)? {
                 continue;
@@ -57,7 +59,8 @@ impl Imports {
             file.dependency.push(CONFLUENT_OPTIONS.to_owned());
             added = self.pool.add_file_descriptor_proto(file.clone());
         }
-        if added.is_err() && origin == Origin::Stored {
+        self.has_dropped_options = added.is_err() && origin == Origin::Stored;
+        if self.has_dropped_options {
             visit_options(&mut file, &mut |options| options.retain(|option| options::name(option) == "allow_alias"));
             added = self.pool.add_file_descriptor_proto(file);
         }
@@ -113,6 +116,14 @@ fn uses_confluent_options(file: &mut FileDescriptorProto) -> bool {
     let mut is_used = false;
     visit_options(file, &mut |options| is_used |= options.iter().any(is_confluents));
     is_used && !file.dependency.iter().any(|name| name == CONFLUENT_OPTIONS)
+}
+
+/// Whether the file sets an option that an extension declares.
+pub(super) fn has_custom_options(file: &mut FileDescriptorProto) -> bool {
+    let is_custom = |option: &UninterpretedOption| option.name.iter().any(|part| part.is_extension);
+    let mut is_used = false;
+    visit_options(file, &mut |options| is_used |= options.iter().any(is_custom));
+    is_used
 }
 
 /// proto2 allows `user_id` beside `userId`, and the resolver refuses their equal JSON names. Such fields keep their own names.

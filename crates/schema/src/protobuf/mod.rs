@@ -31,17 +31,21 @@ pub(crate) struct Protobuf {
     written: FileDescriptorProto,
     resolved: FileDescriptor,
     is_descriptor: bool,
+    /// Whether `resolved` has the values of custom options, which a file can spell in many ways.
+    has_option_values: bool,
 }
 
 impl Protobuf {
     pub(crate) fn parse(origin: Origin, text: &str, references: &[Source<'_>]) -> Result<Self> {
         let descriptor = decode_base64(text);
-        let written = match &descriptor {
+        let mut written = match &descriptor {
             Some(bytes) => read_text(FILE_NAME, &descriptor::to_text(bytes, Imports::new(origin, references)?)?)?,
             None => read_text(FILE_NAME, text)?,
         };
-        let resolved = Imports::new(origin, references)?.resolve(&written, origin)?;
-        Ok(Self { written, resolved, is_descriptor: descriptor.is_some() })
+        let mut imports = Imports::new(origin, references)?;
+        let resolved = imports.resolve(&written, origin)?;
+        let has_option_values = !imports.has_dropped_options && imports::has_custom_options(&mut written);
+        Ok(Self { written, resolved, is_descriptor: descriptor.is_some(), has_option_values })
     }
 
     pub(crate) fn text(&self) -> String {
@@ -64,6 +68,26 @@ impl Protobuf {
     /// Normalized as far as the message indexes stay the same.
     pub(crate) fn sorted_text(&self) -> String {
         print::file(&self.written, Style::Normalized(self.resolved.parent_pool()))
+    }
+
+    /// The sorted and the qualified text, in which equal options have equal spellings.
+    pub(crate) fn comparable_texts(&self) -> (String, String) {
+        let pool = self.resolved.parent_pool();
+        let respelled = self.respelled();
+        let file = respelled.as_ref().unwrap_or(&self.written);
+        (print::file(file, Style::Normalized(pool)), print::file(file, Style::Qualified(pool)))
+    }
+
+    /// The file as a serializer's descriptor has it, if that can differ from the text in the spelling of options.
+    fn respelled(&self) -> Option<FileDescriptorProto> {
+        if !self.has_option_values {
+            return None;
+        }
+        let mut file = descriptor::with_option_values(&self.resolved.encode_to_vec(), self.resolved.parent_pool()).ok()?;
+        // Resolving can add an import, or drop a missing one.
+        file.dependency.clone_from(&self.written.dependency);
+        file.public_dependency.clone_from(&self.written.public_dependency);
+        Some(file)
     }
 
     pub(crate) fn serialized(&self) -> String {

@@ -43,3 +43,42 @@ fn recursive_json_schemas_are_compared() {
     assert_eq!(tree("number").incompatibilities(&tree("integer"), Policy::Strict), []);
     assert_eq!(tree("integer").incompatibilities(&tree("number"), Policy::Strict)[0].path, "#/properties/value");
 }
+
+#[test]
+fn protobuf_options_are_compared_by_value() {
+    let rules = r#"syntax = "proto2"; package v; import "google/protobuf/descriptor.proto";
+        message Text { optional uint64 min = 1; optional uint64 max = 2; repeated string in = 3; }
+        message Rules { optional Text text = 1; optional double above = 2; repeated Text each = 3; }
+        extend google.protobuf.FieldOptions { optional Rules rules = 1071; optional float weight = 1072; }"#;
+    let forms = |options: &str| {
+        let fields = format!("string e = 2 [{options}]; map<string, N> m = 1; optional int32 o = 3; message N {{}}");
+        let text = format!(r#"syntax = "proto3"; import "v.proto"; message A {{ {fields} }}"#);
+        let schema = with(Format::Protobuf, &text, "v.proto", rules);
+        let descriptor = with(Format::Protobuf, &schema.serialized().unwrap(), "v.proto", rules);
+        [schema.comparable_texts(), descriptor.comparable_texts()]
+    };
+    let groups: [&[&str]; 8] = [
+        &["(v.rules).text.min = 1", "(v.rules).text = {min: 1}", "(.v.rules) = {text {min: 0x1}}"],
+        &["(v.rules).text.min = 2"],
+        &["(v.rules).text.max = 9, (v.rules).text.min = 1", "(v.rules).text = {min: 1, max: 9}", "(v.rules) = {text: {max: 9 min: 1}}"],
+        &["(v.rules) = {above: 0}", "(v.rules).above = 0.0"],
+        &["(v.rules).text = {in: ['a', 'b']}", r#"(v.rules).text = {in: "a" in: "b"}"#],
+        &["(v.rules).text = {in: ['b', 'a']}"],
+        &["(v.rules) = {each: {min: 1}}", "(v.rules) = {each: [{min: 1}]}"],
+        &["(v.weight) = 1, deprecated = true", "deprecated = true, (v.weight) = 1.0"],
+    ];
+    let mut seen = Vec::new();
+    for group in groups {
+        let [expected, _] = forms(group[0]);
+        for options in group {
+            assert_eq!(forms(options), [expected.clone(), expected.clone()], "{options}");
+        }
+        assert!(!seen.contains(&expected), "{group:?}");
+        seen.push(expected);
+    }
+    let unresolvable = |value: &str| {
+        let text = format!(r#"syntax = "proto3"; import "v.proto"; message A {{ string e = 1 [(v.absent) = {value}]; }}"#);
+        Schema::parse_stored(Format::Protobuf, &text, &[Source { name: "v.proto", text: rules }]).unwrap().comparable_texts()
+    };
+    assert_ne!(unresolvable("1"), unresolvable("2"));
+}

@@ -75,7 +75,8 @@ impl App {
     fn denial(&self, session: &Session, route: &Route, operation: AclOperation, scope: &str) -> Failure {
         let mut failure = session.deny(operation, scope);
         if self.registration != AclOperation::Write && matches!(route, Route::Mutate(Mutation::Register(..))) {
-            failure.message += &format!(", unless the schema is registered already; the registry has {RESTRICT_REGISTRATION}=true");
+            let lead = format!("The schema is not a version of {scope} that this user may read. Register it with `milena apply` first");
+            failure.message = format!("{lead}, because the registry has {RESTRICT_REGISTRATION}=true. {}", failure.message);
         }
         failure
     }

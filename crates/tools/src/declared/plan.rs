@@ -81,9 +81,29 @@ impl<'a> Plan<'a> {
             }
         }
         if !unvalidated.is_empty() {
+            self.check_creations(admin, &unvalidated).await?;
             let names = join(unvalidated, ", ");
             self.notes
                 .push(format!("the cluster did not validate the changes of these topics, because this login may not make them: {names}"));
+        }
+        Ok(())
+    }
+
+    /// Applies those of the controller's checks to the new topics among `names` that need only the cluster's metadata.
+    async fn check_creations(&mut self, admin: &Admin, names: &[&String]) -> Result<()> {
+        // Older clusters do not list their fenced brokers, which can get replicas too.
+        let brokers = admin.describe_cluster_with_fenced().await.ok().map(|cluster| cluster.nodes.len());
+        let existing = admin.list_topics().await?;
+        let taken = Vec::from_iter(existing.iter().map(|topic| &topic.name).chain(self.missing.iter().map(|topic| &topic.name)));
+        for topic in self.missing.iter().filter(|topic| names.contains(&&topic.name)) {
+            let factor = topic.replication_factor.and_then(|factor| usize::try_from(factor).ok());
+            if let Some((factor, brokers)) = factor.zip(brokers).filter(|(factor, brokers)| factor > brokers) {
+                self.problems.push(topic.remark(format!("its replication factor {factor} is above the number of brokers, {brokers}")));
+            }
+            let unified = topic.name.replace('.', "_");
+            if let Some(other) = taken.iter().find(|other| ***other != topic.name && other.replace('.', "_") == unified) {
+                self.problems.push(topic.remark(format!("the name collides with {other}, because they differ only in `.` and `_`")));
+            }
         }
         Ok(())
     }

@@ -66,6 +66,13 @@ def shared_imports(cluster: TeamCluster) -> None:
     # No schema of the user refers to the new version.
     assert statuses("biller", changed) == [403, 403] and statuses("biller", MONEY) == [200, 200]
 
+    # Another team's changed copy of the import must not become its latest version, in either order of the subjects.
+    cluster.write("copy/acme/money.proto", MONEY.replace("= 1;", "= 1; string note = 2; string other = 3;"))
+    cluster.write("copy/letter.proto", 'syntax = "proto3"; import "acme/money.proto"; message Letter { acme.Money fee = 1; }')
+    for subject in ("a-value", "z-value"):
+        text = f'[schemas.bills-value]\nfile = "proto/bill.proto"\n[schemas.{subject}]\nfile = "copy/letter.proto"\n'
+        cluster.apply(text, "--yes", 1, "another schema has another file or no file for it")
+
 
 def foreign_passwords(cluster: TeamCluster) -> None:
     cluster.apply('prune = ["User:shop-"]\n' + cluster.user("shop-app"))
@@ -101,6 +108,9 @@ def read_only_previews(cluster: TeamCluster) -> None:
     cluster.apply(topics, "--dry-run", 4, "did not validate the changes of these topics", user="preview")
     cluster.apply(topics, "--yes", 1, "nothing was changed", user="preview")
     cluster.apply('[topics."a b"]', "--dry-run", 1, "the name is invalid", user="preview")
+    cluster.apply("[topics.wide]\nreplication.factor = 2", "--dry-run", 1, "above the number of brokers, 1", user="preview")
+    cluster.apply('[topics."a.b"]\n[topics.a_b]', "--dry-run", 1, "the name collides with a.b", user="preview")
+    cluster.apply('[topics."a.b"]\nreplication.factor = 1', "--dry-run", 4, "create a.b", user="preview")
     cluster.apply(cluster.user("new"), "", 1, "need Alter on the cluster", user="preview")
     # Another caller's run would delete this login.
     cluster.apply('prune = ["User:preview"]', "--dry-run", 4, "delete credential User:preview", user="preview")

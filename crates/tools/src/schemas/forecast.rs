@@ -84,13 +84,14 @@ impl<'a> Forecast<'a> {
         let has_new_references = definition.references.iter().any(is_new);
         let known = if has_new_references { None } else { subjects::registered_version(self.client, subject, &definition, normalize)? };
         let live = self.client.versions(subject).map_err(failure)?;
+        let is_contested = |step: &Step| step.subject == subject && (known.is_none() || step.is_new());
+        if self.steps.iter().any(is_contested) || known.is_none() && self.assumed.contains(subject) {
+            let remedy = "declare that subject with its one file, or give an unrelated file its own subject in `references`";
+            return rejected(format!("{subject} would get a new version, but another schema has another file or no file for it; {remedy}"));
+        }
         if let Some(version) = known {
             let later = live.into_iter().filter(|number| *number > version).collect();
             return Ok(self.push(Step { subject: subject.to_owned(), definition, version, verdict: Verdict::Known { later } }));
-        }
-        if self.new_version(subject).is_some() || self.assumed.contains(subject) {
-            let remedy = "declare that subject with its one file";
-            return rejected(format!("{subject} would get a new version, but another schema has another file or no file for it; {remedy}"));
         }
         let reasons = if has_new_references || self.levels.contains_key(subject) {
             self.compare(subject, &definition, &live)?

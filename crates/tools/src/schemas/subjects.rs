@@ -90,7 +90,9 @@ pub(crate) fn mode_obstacle(client: &RegistryClient, subject: &str) -> Result<Op
 pub(crate) fn superseded(subject: &str, version: i32, later: &[i32]) -> Option<String> {
     let latest = later.last()?;
     let commands = join(later.iter().rev().map(|number| format!("`milena schemas delete {} {number}`", printable(subject))), ", ");
-    let remedy = format!("to restore version {version} as the latest, run {commands}");
+    let remedy = format!(
+        "to restore version {version} as the latest, stop the producers of the later ones, and with Delete permission run {commands}"
+    );
     Some(format!("the file equals version {version}, but the latest is version {latest}, which differs; {remedy}"))
 }
 

@@ -71,7 +71,7 @@ def shared_imports(cluster: TeamCluster) -> None:
     cluster.write("copy/letter.proto", 'syntax = "proto3"; import "acme/money.proto"; message Letter { acme.Money fee = 1; }')
     for subject in ("a-value", "z-value"):
         text = f'[schemas.bills-value]\nfile = "proto/bill.proto"\n[schemas.{subject}]\nfile = "copy/letter.proto"\n'
-        cluster.apply(text, "--yes", 1, "another schema has another file or no file for it")
+        cluster.apply(text, "--yes", 1, "another schema imports it from elsewhere")
 
 
 def foreign_passwords(cluster: TeamCluster) -> None:

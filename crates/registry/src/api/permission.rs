@@ -75,8 +75,9 @@ impl App {
     fn denial(&self, session: &Session, route: &Route, operation: AclOperation, scope: &str) -> Failure {
         let mut failure = session.deny(operation, scope);
         if self.registration != AclOperation::Write && matches!(route, Route::Mutate(Mutation::Register(..))) {
-            let lead = format!("The schema is not a version of {scope} that this user may read. Register it with `milena apply` first");
-            failure.message = format!("{lead}, because the registry has {RESTRICT_REGISTRATION}=true. {}", failure.message);
+            let cause = format!("The schema is no version of {scope} that this user may read, and {RESTRICT_REGISTRATION} is true");
+            let remedy = "Register it with `milena apply`, or set auto.register.schemas=false and use.latest.version=true";
+            failure.message = format!("{cause}. {remedy}. {}", failure.message);
         }
         failure
     }

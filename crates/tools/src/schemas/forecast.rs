@@ -87,7 +87,7 @@ impl<'a> Forecast<'a> {
         let is_contested = |step: &Step| step.subject == subject && (known.is_none() || step.is_new());
         if self.steps.iter().any(is_contested) || known.is_none() && self.assumed.contains(subject) {
             let remedy = "declare that subject with its one file, or give an unrelated file its own subject in `references`";
-            return rejected(format!("{subject} would get a new version, but another schema has another file or no file for it; {remedy}"));
+            return rejected(format!("{subject} would get a new version, but another schema imports it from elsewhere; {remedy}"));
         }
         if let Some(version) = known {
             let later = live.into_iter().filter(|number| *number > version).collect();

@@ -27,10 +27,13 @@ FIRST_WARM_UP_SECONDS = 90
 # A virtual disk can stall for some seconds after it has confirmed a discard.
 DISCARD_SECONDS = 5
 VOLUMES = ("xfs", "ext4")
+# The volumes are kept in memory, and all brokers have theirs at the same time.
+ONE_CLUSTER_GIB = 12
+ALL_CLUSTERS_GIB = 16
 
 
 class Site:
-    def __init__(self, stack: contextlib.ExitStack, program: Program, disk: str, arguments: argparse.Namespace) -> None:
+    def __init__(self, stack: contextlib.ExitStack, program: Program, disk: str, volume_gib: int, arguments: argparse.Namespace) -> None:
         parent = everyday_generator.MEMORY if disk == "memory" else None
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="milena-everyday-", dir=parent)))
         topics = ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
@@ -40,7 +43,7 @@ class Site:
             options |= {"log.retention.check.interval.ms": "1000", "log.initial.task.delay.ms": "0"}
         self.cluster = Cluster(program, directory, Loopback(), options | dict(option.split("=", 1) for option in arguments.set))
         self.cluster.create_voters(arguments.nodes)
-        model = Model(12 // arguments.nodes, arguments.latency_us, arguments.iops, arguments.mib_per_second, disk, is_populated=True)
+        model = Model(volume_gib, arguments.latency_us, arguments.iops, arguments.mib_per_second, disk, is_populated=True)
         for node in self.cluster.nodes.values() if disk in VOLUMES else []:
             node.data = Volume(stack, directory / f"volume-{node.id}", model).path / "data"
             self.cluster.configure(node, voter=True)
@@ -129,10 +132,16 @@ def measure_workload(
     return [contender.row for contender in shipped + others]
 
 
+def volume_size_gib(clusters: int, nodes: int) -> int:
+    cluster_gib = min(ONE_CLUSTER_GIB, ALL_CLUSTERS_GIB // clusters)
+    return max(1, cluster_gib // nodes)
+
+
 def measure_on(disk: str, java: subprocess.Popen[str], programs: dict[str, Program], arguments: argparse.Namespace) -> list[Row]:
     rows = []
+    volume_gib = volume_size_gib(len(programs), arguments.nodes)
     with contextlib.ExitStack() as stack:
-        sites = {name: Site(stack, program, disk, arguments) for name, program in programs.items()}
+        sites = {name: Site(stack, program, disk, volume_gib, arguments) for name, program in programs.items()}
         if disk == "memory":
             print(f"\nData in memory, where an fsync is free, so this compares CPU time. Nodes: {arguments.nodes}.\n")
         else:

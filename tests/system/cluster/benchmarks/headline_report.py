@@ -39,7 +39,7 @@ def figures(rows: list[Row], busy: dict[str, dict[str, Result]]) -> list[Figure]
         Figure("One node, steady 50 MB/s: CPU time for each record", "µs", True, of("many-flow", "cpu_us")),
         Figure("One node, steady 50 MB/s: peak memory", "MiB", True, of("many-flow", "peak_mib")),
         Figure("One node: p99 beside a bulk job", "ms", True, beside_bulk),
-        Figure("One node: records of 100 bytes a second", "", False, of("many-tiny", "rate")),
+        Figure("One node, full speed: records of 1 KiB a second", "", False, of("many-wide", "rate")),
         Figure("One node: synchronous sends a second", "", False, of("send", "rate")),
     ]
 

@@ -157,8 +157,14 @@ class Faults:
             time.sleep(0.5)
 
         self.produce("orders", age_seconds=3600)
+        tool(self.cluster, "share-groups --reset-offsets --group queued --topic orders --to-earliest --execute")
+        self.expect("QueueBehind")
+        tool(self.cluster, "share-consume orders --group queued --timeout-ms 3000 --reject")
+        self.expect("QueueGaveUp")
+        self.expect_end("QueueBehind QueueGaveUp")
         for group in ("behind", "long" * 100):
             commit(self.cluster, group, "orders", 0)
+        # MilenaMembersLost fires for only 15 s here, so no long wait may come between this line and its `expect`.
         subprocess.run([sys.executable, "-c", MEMBERS, self.cluster.bootstrap], check=True, timeout=TIMEOUT_SECONDS)
         hung, joining = (Consumer(self.clients.options | {"group.id": "stuck", "heartbeat.interval.ms": 500}) for _ in range(2))
         hung.subscribe(["orders"], on_revoke=lambda *_: None)
@@ -168,11 +174,6 @@ class Faults:
         self.produce("trimmed", 2)
         commit(self.cluster, "overtaken", "trimmed", 0)
         tool(self.cluster, "trim-prefix trimmed --offset end")
-        tool(self.cluster, "share-groups --reset-offsets --group queued --topic orders --to-earliest --execute")
-        self.expect("QueueBehind")
-        tool(self.cluster, "share-consume orders --group queued --timeout-ms 3000 --reject")
-        self.expect("QueueGaveUp")
-        self.expect_end("QueueBehind QueueGaveUp")
         self.expect("GroupBehind GroupMissedRecords MetricsIncomplete MembersLost GroupStuck Strangers ConnectionsRefused", connect_badly)
         hung.close()
         joining.close()

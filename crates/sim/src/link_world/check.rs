@@ -5,6 +5,8 @@
 //! - A committed transaction is visible, an aborted one is not, and none stays open. A failover may lack the source's.
 //! - The target knows where each of the source's leader epochs ends.
 //! - The group has the source's offset. After a failover it has none beyond the copied end.
+//!
+//! If the link has not ended because its source lost records, no copy continues after a batch that the source has replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +53,20 @@ pub(super) async fn run(mut session: Session) {
     let (source, target) = (group_offset(&mut session, Side::Source).await, group_offset(&mut session, Side::Target).await);
     if target > copied_ends[&PLAIN[0]] || (shared.ending == Ending::Promotion && target != source) {
         shared.violation("groups_skip_nothing", format!("the group is at {target}, and at {source} in the source"));
+    }
+}
+
+/// Checks the copies of a link that could not end. A transaction may still be open, so this covers only the plain partitions.
+pub(super) async fn run_unfinished(mut session: Session) {
+    for partition in PLAIN {
+        let source = read(&mut session, Side::Source, partition).await;
+        let target = read(&mut session, Side::Target, partition).await;
+        let is_in_source = |(last, batch): &(&i64, &(i32, Vec<u8>))| source.batches.get(last) == Some(batch);
+        let compared = target.batches.range(source.start..);
+        let continued = compared.skip_while(is_in_source).find(is_in_source);
+        if let Some((last, _)) = continued {
+            session.shared.violation("copies_have_one_history", format!("{partition:?} continues to offset {last} after replaced records"));
+        }
     }
 }
 

@@ -30,6 +30,8 @@ use crate::table::Table;
 const FAULT_TIME: Duration = Duration::from_secs(16);
 /// How long each step may take once the faults are repaired.
 const RECOVERY_TIME: Duration = Duration::from_secs(60);
+/// How long clients may write to a source that has lost records before the link reaches it again.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(4);
 
 type Partition = (&'static str, i32);
 
@@ -91,6 +93,8 @@ async fn run_world(mut random: Random) -> Outcome {
         }
         shared.in_time("new producers", clients::produce_as_newcomers(Session::new(&shared, &mut random))).await;
         shared.in_time("reading the logs", check::run(Session::new(&shared, &mut random))).await;
+    } else if ending == Ending::PromotionOfLossySource {
+        shared.in_time("reading the stopped copies", check::run_unfinished(Session::new(&shared, &mut random))).await;
     }
     let nodes = clusters.iter().flat_map(|cluster| cluster.ids().into_iter().map(move |id| (id, cluster.status(id))));
     for (id, status) in nodes.filter(|(_, status)| matches!(status, Status::Failed(_))) {
@@ -138,17 +142,20 @@ async fn inject_fault(clusters: &mut [TestCluster; 2], shared: &Shared, random: 
     let crashed = if kind == 0 { ids } else { vec![id] };
     tracing::info!(id, kind, ?time, "fault");
     let is_lossy = side == 0 && shared.ending == Ending::PromotionOfLossySource;
-    shared.history.borrow_mut().source_lost_power_late |= is_lossy && kind <= 1 && shared.side.get() == Side::Target;
+    let loses_records = is_lossy && kind <= 1;
+    shared.history.borrow_mut().source_lost_power_late |= loses_records && shared.side.get() == Side::Target;
     shared.is_source_paused.set(side == 0 && kind == 3);
     match kind {
         0 | 1 => clusters[side].power_off(&crashed).await,
         2 => clusters[side].kill(id).await,
         3 => clusters[side].pause(id),
         4 => clusters[side].partition(&[id]),
-        _ => {
-            let own = clusters[side].address(id).ip();
-            shared.brokers[1 - side].values().for_each(|other| clusters[0].network().block(own, other.ip()));
-        }
+        _ => block_other_cluster(clusters, shared, side, id),
+    }
+    // Clients must replace the lost records before the link returns. Otherwise its fetch is out of range, and it compares no histories.
+    let replaces_records = loses_records && random.chance(700);
+    if replaces_records {
+        block_other_cluster(clusters, shared, side, id);
     }
     shared.os.clock.sleep(time).await;
     match kind {
@@ -157,7 +164,17 @@ async fn inject_fault(clusters: &mut [TestCluster; 2], shared: &Shared, random: 
         _ => clusters[side].heal(),
     }
     shared.is_source_paused.set(false);
+    if replaces_records {
+        shared.os.clock.sleep(REPLACEMENT_TIME).await;
+        clusters[side].heal();
+    }
     if kind <= 2 { crashed.len() as u64 } else { 0 }
+}
+
+/// Cuts node `id` of the cluster `side` off from all brokers of the other cluster.
+fn block_other_cluster(clusters: &[TestCluster; 2], shared: &Shared, side: usize, id: i32) {
+    let own = clusters[side].address(id).ip();
+    shared.brokers[1 - side].values().for_each(|other| clusters[0].network().block(own, other.ip()));
 }
 
 #[cfg(test)]

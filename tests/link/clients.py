@@ -107,6 +107,8 @@ def run(address: str) -> None:
 
 def read(address: str, topic: str, isolation: str) -> None:
     options = {"group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True, "isolation.level": isolation}
+    # librdkafka reports a partition's end only for an empty response. A steady producer leaves none if a fetch waits for long.
+    options["fetch.wait.max.ms"] = 5
     consumer = Consumer({"bootstrap.servers": address, **options})
     unread = set(consumer.list_topics(topic, 60).topics[topic].partitions)
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in unread])

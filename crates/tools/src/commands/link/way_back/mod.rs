@@ -30,7 +30,7 @@ use self::pass::Pass;
 use self::permissions::{Intent, Permissions};
 use self::progress::{Earlier, Recorder, Stage};
 pub(super) use self::resume::parse_start;
-use self::scope::{Others, Scope, Side};
+use self::scope::{Others, Scope, Side, TopicIds};
 use self::tail::{History, Tail, Tallies};
 use super::report::{count, printable};
 use super::saving::Flags;
@@ -114,7 +114,7 @@ impl WayBack<'_> {
         let (own, source) = (Side::new(own)?, Side::new(source_settings)?);
         let scope = Scope::read(self.ended, &own).await?;
         let earlier = Earlier::read(&own.admin, &mut own.reader()?).await?;
-        let tails = scope.tails(self.ended, &earlier, &self.starts, &source).await?;
+        let tails = scope.tails(self.ended, &earlier, &self.starts, &source, TopicIds::new()).await?;
         resume::check_starts(&self.starts, &tails)?;
         let others = scope.others(self.ended, &own, &source).await?;
         let groups: Vec<&Group> = scope.groups.iter().chain(&others.groups_ahead).collect();
@@ -129,8 +129,8 @@ impl WayBack<'_> {
         if plan.permissions.has_fences() {
             outln!(context, "Lifted the fence in the source.");
         }
-        scope::create_partitions(scope, own, source).await?;
-        let mut tails = scope.tails(self.ended, &plan.earlier, &self.starts, source).await?;
+        let created = scope::create_partitions(scope, own, source).await?;
+        let mut tails = scope.tails(self.ended, &plan.earlier, &self.starts, source, created).await?;
         distrust_unless_stored(&mut tails, recorder);
         let has_grown = tails.iter().zip(&plan.tails).any(|(now, before)| now.theirs != before.theirs);
         // After the ends, so that another run's records among them come with its progress.

@@ -18,6 +18,9 @@ use crate::connect::Settings;
 use crate::context::Mode;
 use crate::failure::{Result, rejected};
 
+/// The IDs of topics, by name.
+pub(super) type TopicIds = BTreeMap<String, Uuid>;
+
 /// The clients of one cluster.
 pub(super) struct Side {
     pub(super) admin: Admin,
@@ -28,7 +31,7 @@ pub(super) struct Side {
 /// The link's topics as this cluster had them when the command began.
 pub(super) struct Scope {
     pub(super) topics: Vec<String>,
-    ids: BTreeMap<String, Uuid>,
+    ids: TopicIds,
     compacted: BTreeSet<String>,
     pub(super) ends: Offsets,
     pub(super) groups: Vec<Group>,
@@ -60,7 +63,7 @@ impl Side {
         ends_of(&self.admin, &Vec::from_iter(topics.iter().filter(|topic| present.contains_key(*topic)).cloned())).await
     }
 
-    async fn topics(&self) -> Result<BTreeMap<String, Uuid>> {
+    async fn topics(&self) -> Result<TopicIds> {
         let listed = self.admin.list_topics().await?.into_iter();
         Ok(listed.filter(|topic| !topic.internal && topic.name != progress::TOPIC).map(|topic| (topic.name, topic.id)).collect())
     }
@@ -107,8 +110,19 @@ impl Scope {
     }
 
     /// The tail of each partition, with the source's present ends. `starts` are those of `--resume-from`.
-    pub(super) async fn tails(&self, ended: &LinkStatus, earlier: &Earlier, starts: &Offsets, source: &Side) -> Result<Vec<Tail>> {
-        let (source_ids, source_ends) = (source.topics().await?, source.ends(&self.topics).await?);
+    ///
+    /// `created` has the topics that this run has created in the source, whose brokers may not list them yet.
+    pub(super) async fn tails(
+        &self,
+        ended: &LinkStatus,
+        earlier: &Earlier,
+        starts: &Offsets,
+        source: &Side,
+        created: TopicIds,
+    ) -> Result<Vec<Tail>> {
+        let mut source_ids = created;
+        source_ids.extend(source.topics().await?);
+        let source_ends = source.ends(&self.topics).await?;
         let linked = ended.partitions.iter().filter_map(|it| Some((TopicPartition::new(&it.topic, it.partition), it.copy_end?)));
         let (link_ends, mut tails) = (linked.collect::<Offsets>(), Vec::new());
         for (partition, &end) in &self.ends {
@@ -164,8 +178,9 @@ pub(super) async fn trimmed_topics<'a>(own: &Side, tails: &'a [Tail]) -> Result<
     Ok(trimmed.map(|tail| tail.partition.topic()).collect())
 }
 
-/// Creates the topics and partitions that were added here.
-pub(super) async fn create_partitions(scope: &Scope, own: &Side, source: &Side) -> Result<()> {
+/// Creates the topics and partitions that were added here, and returns the new topics.
+pub(super) async fn create_partitions(scope: &Scope, own: &Side, source: &Side) -> Result<TopicIds> {
+    let mut created = TopicIds::new();
     let present = source.topics().await?;
     let described =
         source.admin.describe_topics(&Vec::from_iter(scope.topics.iter().filter(|it| present.contains_key(*it)).cloned())).await?;
@@ -182,9 +197,9 @@ pub(super) async fn create_partitions(scope: &Scope, own: &Side, source: &Side) 
                     let set = options?.into_iter().filter(|it| it.source == ConfigSource::Topic && is_portable(&it.name));
                     new = set.fold(new, |new, option| new.config(option.name, option.value.unwrap_or_default()));
                 }
-                source.admin.try_create_topics(&[new]).await?.all()?;
+                created.extend(source.admin.try_create_topics(&[new]).await?.all()?);
             }
         }
     }
-    Ok(())
+    Ok(created)
 }

@@ -105,6 +105,11 @@ def check_group(site: Site, region: Region, events: Records, processed: set[str]
     assert not skipped, f"the group skips {skipped}"
 
 
+def has_members(site: Site, region: Region) -> bool:
+    active = site.tool("consumer-groups", "--list", "--state", "Stable,PreparingRebalance,CompletingRebalance", *region.at).split()
+    return "billing" in active or "scoring" in active
+
+
 def values_of(load: Load, events: Records) -> set[str]:
     return {events[place][1] for place in load.consumed if place in events}
 
@@ -213,6 +218,7 @@ def disaster(site: Site, way: str, *, tiered: bool, secured: bool = False) -> No
         page.run(f"{reverse} --accept-loss --execute")
     else:
         assert "add --accept-loss" in page.run(f"{reverse} --execute", succeeds=False)
+        until("the end of the killed members' sessions", lambda: not has_members(site, primary))
         page.run(f"{reverse} --execute", "--accept-loss")
 
     if way == "link":

@@ -88,7 +88,11 @@ def migrate(site: Site, nodes: int) -> None:
 
     restarts, began = len(clients.events["restarted"]), time.monotonic()
     switch.point_at(milena)
-    print(site.tool("link", "promote", "old", "-b", milena.bootstrap, "--timeout", "4m"))
+    promote = ["link", "promote", "old", "-b", milena.bootstrap, "--timeout"]
+    print(site.tool(*promote, "1m", succeeds=None))
+    if site.status(milena.bootstrap, "old")["state"] != "promoted":
+        abort_hanging_transactions(site, kafka)
+        print(site.tool(*promote, "3m"))
     print(f"  promoted {time.monotonic() - began:.1f} s after the switch")
     clients.progress()
     print(f"  every client had continued after {time.monotonic() - began:.1f} s")
@@ -98,6 +102,19 @@ def migrate(site: Site, nodes: int) -> None:
         assert "MAPPING" not in "".join(words).upper(), "the target did not know a transactional ID"
     compare_topics(site, kafka, milena)
     check_clients(clients, milena.bootstrap, repeated_in_source(kafka))
+
+
+def abort_hanging_transactions(site: Site, kafka: Cluster) -> None:
+    """Applies the manual's remedy. After a kill, Kafka sometimes completes a transaction without writing all its markers."""
+    at = ["-b", kafka.bootstrap]
+    for topic in site.tool("topics", "--list", *at).split():
+        table = site.tool("transactions", "find-hanging", "--topic", topic, "--max-transaction-timeout", "0", *at)
+        header, *rows = map(str.split, table.splitlines())
+        for row in rows:
+            cells = dict(zip(header, row, strict=True))
+            place = ["--topic", topic, "--partition", cells["Partition"], "--start-offset", cells["StartOffset"]]
+            site.tool("transactions", "abort", *place, *at)
+            print("  aborted a hanging transaction:", *place)
 
 
 def compare_topics(site: Site, kafka: Cluster, milena: Cluster) -> None:

@@ -91,7 +91,7 @@ def migrate(site: Site, nodes: int) -> None:
     promote = ["link", "promote", "old", "-b", milena.bootstrap, "--timeout"]
     print(site.tool(*promote, "1m", succeeds=None))
     if site.status(milena.bootstrap, "old")["state"] != "promoted":
-        abort_hanging_transactions(site, kafka)
+        assert abort_hanging_transactions(site, kafka), "the promotion failed although no transaction hangs in Kafka"
         print(site.tool(*promote, "3m"))
     print(f"  promoted {time.monotonic() - began:.1f} s after the switch")
     clients.progress()
@@ -104,9 +104,10 @@ def migrate(site: Site, nodes: int) -> None:
     check_clients(clients, milena.bootstrap, repeated_in_source(kafka))
 
 
-def abort_hanging_transactions(site: Site, kafka: Cluster) -> None:
-    """Applies the manual's remedy. After a kill, Kafka sometimes completes a transaction without writing all its markers."""
+def abort_hanging_transactions(site: Site, kafka: Cluster) -> int:
+    """Applies the manual's remedy, and counts its uses. After a kill, Kafka sometimes completes a transaction without its markers."""
     at = ["-b", kafka.bootstrap]
+    aborted = 0
     for topic in site.tool("topics", "--list", *at).split():
         table = site.tool("transactions", "find-hanging", "--topic", topic, "--max-transaction-timeout", "0", *at)
         header, *rows = map(str.split, table.splitlines())
@@ -115,6 +116,8 @@ def abort_hanging_transactions(site: Site, kafka: Cluster) -> None:
             place = ["--topic", topic, "--partition", cells["Partition"], "--start-offset", cells["StartOffset"]]
             site.tool("transactions", "abort", *place, *at)
             print("  aborted a hanging transaction:", *place)
+            aborted += 1
+    return aborted
 
 
 def compare_topics(site: Site, kafka: Cluster, milena: Cluster) -> None:

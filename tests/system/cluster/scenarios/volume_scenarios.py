@@ -292,7 +292,8 @@ def compressed_journal(context: Context) -> None:
     node = site.cluster.nodes[1]
     clients = context.enter_context(Clients(site.cluster, SHORT_TIMEOUTS))
     clients.create_topic("numbers", 3, 1, {"retention.ms": "-1"})
-    producer = NumberProducer(clients, "numbers", 3, {"linger.ms": 0}, interval=0.00005)
+    # At a higher rate, the batches that gather during one write are too large to be compressed.
+    producer = NumberProducer(clients, "numbers", 3, {"linger.ms": 0}, interval=0.0005)
 
     def first_compressed() -> list[int]:
         """For each file with a compressed entry, the place of the first frame that has one."""

@@ -10,6 +10,7 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::c_long;
 use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
@@ -17,6 +18,9 @@ use mimalloc::MiMalloc;
 /// From this size on, mimalloc uses pages of 512 KiB or more.
 const LARGE: usize = 10 * 1024;
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+/// `mi_option_purge_delay`, which the bindings do not name.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+const PURGE_DELAY_MS: c_long = 100;
 
 thread_local! {
     /// It has no destructor, so access neither allocates nor fails.
@@ -24,6 +28,13 @@ thread_local! {
 }
 
 pub(crate) struct Allocator;
+
+/// Returns freed pages to the kernel sooner than mimalloc's default of a second, in which a burst can free more than a container has.
+/// `MIMALLOC_PURGE_DELAY` takes precedence.
+pub(crate) fn shorten_purge_delay() {
+    // SAFETY: the function stores an integer without a lock, and `main` calls it before it starts a thread.
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MS) };
+}
 
 #[inline]
 fn before_allocating(size: usize) {
@@ -72,6 +83,13 @@ unsafe impl GlobalAlloc for Allocator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// No other option has the default 1,000, so this fails if a release of mimalloc renumbers its options.
+    #[test]
+    fn the_purge_delay_has_the_expected_number() {
+        // SAFETY: the function has no preconditions, and no test changes an option.
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) }, 1000);
+    }
 
     #[test]
     fn a_large_allocation_collects_once_per_interval_and_keeps_live_blocks() {

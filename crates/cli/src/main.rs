@@ -9,5 +9,6 @@ mod allocator;
 static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 fn main() -> ExitCode {
+    allocator::shorten_purge_delay();
     milena::run()
 }

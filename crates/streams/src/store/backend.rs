@@ -9,9 +9,10 @@ use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
-use fjall::{Database, Keyspace, Slice};
+use fjall::{AbstractTree, Database, Keyspace, Slice};
 use serde::{Deserialize, Serialize};
 
+use super::directory::MEMTABLE_BYTES;
 use super::{Layout, MAX_KEY_BYTES, Order, Read, Stamped, TimedKey};
 use crate::codec::concat;
 use crate::runtime::wall_clock;
@@ -21,6 +22,8 @@ const FORMAT: u32 = 1;
 const CHECKPOINT_KEY: &[u8] = &[0];
 const DATA: &[u8] = &[1];
 const AFTER_DATA: &[u8] = &[2];
+/// The size at which the writer seals a memtable. Sealing at `MEMTABLE_BYTES` makes so many tables that a restoration waits for compactions.
+const OVERDUE_MEMTABLE_BYTES: u64 = 2 * MEMTABLE_BYTES;
 
 /// Clones share the data. One thread writes; any may read.
 #[derive(Clone)]
@@ -206,6 +209,7 @@ impl Backend {
                 }
                 batch.insert(keyspace, CHECKPOINT_KEY, serde_json::to_vec(&checkpoint).expect("a checkpoint is plain data"));
                 batch.commit().map_err(|error| self.fail(error))?;
+                seal_if_overdue(keyspace).map_err(|error| self.fail(error))?;
             }
         }
         self.set_checkpoint(checkpoint);
@@ -310,6 +314,15 @@ impl Read for Backend {
     }
 }
 
+/// fjall makes a writer wait for sealed memtables, but its workers seal a full one only when they are idle. During a restoration they are
+/// rarely idle, so the active memtable would grow with the length of their flushes and compactions.
+fn seal_if_overdue(keyspace: &Keyspace) -> fjall::Result<()> {
+    if keyspace.tree.active_memtable().size() > OVERDUE_MEMTABLE_BYTES {
+        keyspace.rotate_memtable()?;
+    }
+    Ok(())
+}
+
 fn empty_checkpoint(layout: Layout) -> Checkpoint {
     Checkpoint { format: FORMAT, segment_interval: layout.segment_interval(), ..Checkpoint::default() }
 }
@@ -324,6 +337,21 @@ mod tests {
         let checkpoint: Checkpoint = serde_json::from_str(json).unwrap();
         let layout = Layout::Session { retention: 1, needed: 0 };
         assert_eq!((checkpoint.offset(2), checkpoint.current_at, checkpoint.skipped_to, checkpoint.expired_until(layout, 0)), (7, 0, 0, 0));
+    }
+
+    #[test]
+    fn a_memtable_does_not_grow_while_the_workers_are_busy() {
+        let path = tempfile::tempdir().unwrap();
+        let database = Database::builder(path.path()).worker_threads_unchecked(0).open().unwrap();
+        let keyspace = database.keyspace("s.0", Default::default).unwrap();
+        let backend = Backend::on_disk("s.0".into(), Layout::KeyValue, database, keyspace.clone());
+        let value = vec![7; 1 << 20];
+        for offset in 0..10_i64 {
+            let record = Logged { key: &offset.to_be_bytes(), value: Some(&value), timestamp: 0 };
+            backend.restore([record].into_iter(), 0, offset + 1).unwrap();
+            assert!(keyspace.tree.active_memtable().size() <= OVERDUE_MEMTABLE_BYTES, "offset {offset}");
+        }
+        assert_eq!(backend.scan(&[], None, 100).unwrap().len(), 10);
     }
 
     #[test]

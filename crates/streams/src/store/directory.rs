@@ -22,7 +22,7 @@ use crate::{Error, ErrorKind, Result, lock};
 /// fjall's block cache, shared by all stores.
 const BLOCK_CACHE_BYTES: u64 = 16 << 20;
 /// The memtable of each store partition.
-const MEMTABLE_BYTES: u64 = 2 << 20;
+pub(super) const MEMTABLE_BYTES: u64 = 2 << 20;
 /// A table's index has one whole key for each data block, so larger blocks shrink it.
 const DATA_BLOCK_BYTES: u32 = 16 << 10;
 /// A compaction buffers the index and the filter of the table that it writes.

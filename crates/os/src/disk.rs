@@ -506,9 +506,6 @@ impl File {
         }
     }
 
-    /// The least that [`File::read_ahead`] asks the device for.
-    pub const READ_AHEAD_BYTES: u64 = real::ASKED_FOR;
-
     /// Reads the range into the page cache; blocks while it does.
     pub fn read_ahead(&self, position: u64, len: u64) -> io::Result<()> {
         match self {

@@ -36,22 +36,6 @@ const WAITING_MAX: usize = 32;
 /// they are sent.
 const PREFETCH_DIVISOR: u64 = 128;
 
-/// Whether a load may go beyond its range, so that the reader's next fetch finds its pages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ReadAhead {
-    Allowed,
-    Forbidden,
-}
-
-impl ReadAhead {
-    /// The rule for a fetch that is behind in this many `partitions`. Pages that are read ahead wait until the reader has been through all of
-    /// its other partitions, so those of all partitions must fit into `prefetch_bytes` at once.
-    pub(crate) fn for_backlog(partitions: usize, prefetch_bytes: u64) -> Self {
-        let bytes = File::READ_AHEAD_BYTES.saturating_mul(partitions as u64);
-        if bytes <= prefetch_bytes { Self::Allowed } else { Self::Forbidden }
-    }
-}
-
 /// The threads of all directories that were online at the start.
 #[derive(Debug)]
 pub struct ColdReads {
@@ -114,7 +98,7 @@ impl ColdReads {
         }
         let (file, position) = (Arc::clone(&slice.file), slice.position);
         // Boxed, or every connection would have room for it.
-        Box::pin(self.run(&slice.folder, move |under_way| load_in_turns(&file, position, length, ReadAhead::Allowed, under_way))).await
+        Box::pin(self.run(&slice.folder, move |under_way| load_in_turns(&file, position, length, under_way))).await
     }
 
     /// Carries `search` out, so that another one finds its pages warm and verified; then `waiter` is woken.
@@ -123,13 +107,12 @@ impl ColdReads {
         waiters: &Arc<Waiters>,
         partition: &Arc<Partition>,
         (search, sought): (Search, Sought),
-        read_ahead: ReadAhead,
         waiter: Waiter,
     ) -> Searching {
         let (mut tell, told) = oneshot::channel();
         let site = partition.site();
         let (there, waiters) = (Arc::clone(partition), Arc::clone(waiters));
-        let searched = self.run(site.files.folder(), move |under_way| there.prefetch(search, sought, read_ahead, under_way));
+        let searched = self.run(site.files.folder(), move |under_way| there.prefetch(search, sought, under_way));
         // Nobody joins it: it ends with what is returned, at the latest.
         tokio::spawn(async move {
             tokio::select! {
@@ -166,7 +149,7 @@ impl Readers {
 }
 
 /// Loads a range into the page cache, one turn on the disk after another.
-pub(crate) fn load_in_turns(file: &File, mut position: u64, length: u64, read_ahead: ReadAhead, under_way: &UnderWay) -> io::Result<()> {
+pub(crate) fn load_in_turns(file: &File, mut position: u64, length: u64, under_way: &UnderWay) -> io::Result<()> {
     let piece = PIECE_BYTES as u64;
     // A whole piece lets the next small read find its pages.
     let end = position + length.max(piece);
@@ -179,7 +162,7 @@ pub(crate) fn load_in_turns(file: &File, mut position: u64, length: u64, read_ah
             continue;
         }
         let mut turn = under_way.turn(Work::Read, usize::try_from(end - position).unwrap_or(usize::MAX));
-        if turn.is_unlimited && read_ahead == ReadAhead::Allowed {
+        if turn.is_unlimited {
             turn.set_transferred(file.uncached_bytes_ahead(position, end - position)?);
             return file.read_ahead(position, end - position);
         }
@@ -192,17 +175,4 @@ pub(crate) fn load_in_turns(file: &File, mut position: u64, length: u64, read_ah
 
 fn out_of_service() -> io::Error {
     io::Error::other(OutOfService::Failed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_wide_backlog_in_a_small_container_is_not_read_ahead() {
-        let small_container = (512 << 20) / PREFETCH_DIVISOR;
-        assert_eq!(ReadAhead::for_backlog(4, small_container), ReadAhead::Allowed);
-        assert_eq!(ReadAhead::for_backlog(5, small_container), ReadAhead::Forbidden);
-        assert_eq!(ReadAhead::for_backlog(100_000, u64::MAX), ReadAhead::Allowed);
-    }
 }

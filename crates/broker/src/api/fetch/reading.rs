@@ -10,7 +10,6 @@ use milena_protocol::ErrorCode;
 use super::listing::list_activated;
 use super::{Found, Item, PendingFetch, tiered};
 use crate::replica::Replicas;
-use crate::replica::cold_reads::ReadAhead;
 use crate::replica::partition::read::{Ask, Read, WakeOn};
 use crate::replica::partition::verifying::{Access, Sought};
 use crate::replica::partition::{OutOfService, Partition};
@@ -140,15 +139,13 @@ fn begin_searches(replicas: &Replicas, items: &mut [Item], by: Waiter) {
     let mut under_way = items.iter().filter(|item| item.cold.is_some()).count();
     let most_bytes = |item: &Item| u64::try_from(item.want.max_bytes).unwrap_or(0);
     let mut bytes: u64 = items.iter().filter(|item| item.cold.is_some()).map(most_bytes).sum();
-    let behind = items.iter().filter(|item| item.has_backlog()).count();
-    let read_ahead = ReadAhead::for_backlog(behind, replicas.cold_reads.prefetch_bytes);
     for item in items {
         if under_way < SEARCHES_MAX
             && bytes <= replicas.cold_reads.prefetch_bytes
             && let (None, Ok(partition), Found::Read(Read { cold: Some(search), .. })) = (&item.cold, &item.place, &item.found)
         {
             let sought = Sought { from: item.want.fetch_offset, must_find: true };
-            item.cold = Some(replicas.cold_reads.search(&replicas.waiters, partition, (**search, sought), read_ahead, by));
+            item.cold = Some(replicas.cold_reads.search(&replicas.waiters, partition, (**search, sought), by));
             under_way += 1;
             bytes += most_bytes(item);
         }
@@ -193,11 +190,6 @@ impl Item {
             Ok(read) => Found::Read(read),
             Err(refusal) => Found::Refused(refusal.error),
         };
-    }
-
-    /// Whether the partition's next records are on the disk only, or are more than this fetch takes.
-    fn has_backlog(&self) -> bool {
-        matches!(&self.found, Found::Read(read) if read.cold.is_some() || (read.bytes() > 0 && !self.is_whole))
     }
 
     /// Whether the last read is still current. Each partition can wake a wide fetch, which must not read all the others again.

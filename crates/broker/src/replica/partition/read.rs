@@ -17,7 +17,6 @@ use super::Partition;
 use super::verifying::{Access, Sought};
 use crate::log::{FileSlice, Located};
 use crate::replica::Replicas;
-use crate::replica::cold_reads::ReadAhead;
 use crate::runtime::refusal::Refusal;
 
 /// Plans of one read that may meet files which were taken meanwhile.
@@ -124,8 +123,7 @@ impl Partition {
         if let Some(search) = read.cold {
             let (partition, folder) = (Arc::clone(self), self.site().files.folder().to_owned());
             // It only loads the pages. The second read reports any error.
-            let prefetch = move |under_way: &_| partition.prefetch(*search, ask.sought(), ReadAhead::Allowed, under_way);
-            let _ = Box::pin(replicas.cold_reads.run(&folder, prefetch)).await;
+            let _ = Box::pin(replicas.cold_reads.run(&folder, move |under_way| partition.prefetch(*search, ask.sought(), under_way))).await;
             read = self.read(replicas, ask)?;
         }
         let mut bytes = Vec::new();

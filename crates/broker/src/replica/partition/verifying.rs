@@ -15,7 +15,7 @@ use super::{Partition, State};
 use crate::log::Located;
 use crate::log::partition_files::Pages;
 use crate::log::scanning::{Caching, Prepare};
-use crate::replica::cold_reads::{ReadAhead, load_in_turns};
+use crate::replica::cold_reads::load_in_turns;
 use crate::replica::peers::PeerResponse;
 use crate::runtime::io_tracker::UnderWay;
 
@@ -102,13 +102,13 @@ impl Partition {
     }
 
     /// Loads and verifies what `search` finds, so that the reader's next attempt waits for nothing.
-    pub(crate) fn prefetch(&self, search: Search, sought: Sought, read_ahead: ReadAhead, under_way: &UnderWay) -> io::Result<()> {
+    pub(crate) fn prefetch(&self, search: Search, sought: Sought, under_way: &UnderWay) -> io::Result<()> {
         if let Located::Slice(slice) = self.site().files.find(search)? {
-            load_in_turns(&slice.file, slice.position, slice.length.into(), read_ahead, under_way)?;
+            load_in_turns(&slice.file, slice.position, slice.length.into(), under_way)?;
         }
         let load_cold = |file: &File, range: Range<u64>| {
             let length = range.end - range.start;
-            if file.is_warm(range.start, length) { Ok(()) } else { load_in_turns(file, range.start, length, read_ahead, under_way) }
+            if file.is_warm(range.start, length) { Ok(()) } else { load_in_turns(file, range.start, length, under_way) }
         };
         self.locate_prepared(search, sought, Access::Blocking, &load_cold).map(drop)
     }

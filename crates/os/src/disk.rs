@@ -538,6 +538,14 @@ impl File {
         }
     }
 
+    /// Reads the cached pages of the range and discards the bytes. Linux evicts pages that were read once before those that were read twice.
+    pub fn mark_used(&self, position: u64, len: u64) {
+        match self {
+            Self::Real(file) => real::mark_used(file, position, len),
+            Self::Sim(_) => {}
+        }
+    }
+
     /// Reads from the device instead of the page cache, and returns how many bytes there were. `path` is the file's current name.
     ///
     /// Dirty pages are written first. Where direct I/O is unavailable, the range is evicted and then read through the cache.

@@ -261,6 +261,18 @@ pub(super) fn read_ahead(file: &File, position: u64, len: u64) -> io::Result<()>
     load(file, position, len, ASKED_FOR)
 }
 
+/// A failed read is not an error here, because the caller's own read meets it too.
+pub(super) fn mark_used(file: &File, position: u64, len: u64) {
+    let end = position.saturating_add(len);
+    let mut buffer = vec![0; 64 << 10];
+    for at in (position..end).step_by(buffer.len()) {
+        let length = buffer.len().min(usize::try_from(end - at).unwrap_or(usize::MAX));
+        if !matches!(read_warm_at(file, at, &mut buffer[..length]), Ok(Some(1..))) {
+            return;
+        }
+    }
+}
+
 /// Waits for `len` bytes, and starts reading at least `asked_for`.
 pub(super) fn load(file: &File, position: u64, len: u64, asked_for: u64) -> io::Result<()> {
     // Else the kernel reads ahead by itself, megabytes at once, in the name of whoever reads or sends the page before: that took him milliseconds.

@@ -108,7 +108,12 @@ impl Partition {
         }
         let load_cold = |file: &File, range: Range<u64>| {
             let length = range.end - range.start;
-            if file.is_warm(range.start, length) { Ok(()) } else { load_in_turns(file, range.start, length, under_way) }
+            if !file.is_warm(range.start, length) {
+                load_in_turns(file, range.start, length, under_way)?;
+            }
+            // Verifying and sending each read a page. Without a further read, the kernel would keep sent pages and evict the unsent ones.
+            file.mark_used(range.start, length);
+            Ok(())
         };
         self.locate_prepared(search, sought, Access::Blocking, &load_cold).map(drop)
     }

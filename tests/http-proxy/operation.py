@@ -1,13 +1,11 @@
 """Rebalances, outages, SIGTERM, and the memory of many instances."""
 
-import os
 import re
 import resource
 import signal
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
 from pathlib import Path
 
 from proxies import Http, Instance, Node, Site, standalone, until
@@ -15,9 +13,8 @@ from proxies import Http, Instance, Node, Site, standalone, until
 HEARTBEAT = ("-X", "heartbeat.interval.ms=200")
 
 
-def wait_for_shares(members: list[Instance], partitions: int, pause: float = 0) -> None:
+def wait_for_shares(members: list[Instance], partitions: int) -> None:
     def is_shared() -> bool:
-        time.sleep(pause)
         shares = [[it["partition"] for it in member.call("GET", "/assignments").expect()["partitions"]] for member in members]
         return all(shares) and sorted(index for share in shares for index in share) == list(range(partitions))
 
@@ -66,14 +63,7 @@ def paired_topics(node: Node) -> None:
     assert first.values("timeout=2000") == [], "the instance has returned to the group's offsets"
 
 
-def old_members(site: Site) -> None:
-    node = Node(site, {"http.proxy.client.heartbeat.interval.ms": 200})
-    old = standalone(replace(site, milena=Path(os.environ["RELEASE_BINARY"])), node.bootstrap, *HEARTBEAT)[1]
-    # An instance of 0.7.0 takes part in a rebalance only during a fetch, or after a second without any request.
-    share_a_group(node, old, pause=2)
-
-
-def share_a_group(node: Node, eager: Http, pause: float = 0) -> None:
+def share_a_group(node: Node, eager: Http) -> None:
     """The group changes to an eager assignor and back, and each record reaches one member."""
     node.tool("topics create shared -p 3")
     members: list[Instance] = []
@@ -82,7 +72,7 @@ def share_a_group(node: Node, eager: Http, pause: float = 0) -> None:
             members.append(proxy.instance("mixed", str(step), "shared"))
         else:
             members.pop().call("DELETE").expect(204)
-        wait_for_shares(members, 3, pause)
+        wait_for_shares(members, 3)
         for partition in range(3):
             node.http.produce("shared", [step, partition], partition=partition).expect()
         seen: list[list[int]] = []

@@ -9,15 +9,7 @@ BUILD_RELEASE = Path(__file__).resolve().parents[1] / "system/cluster/build-rele
 
 
 def rolling_upgrade(site: Site) -> None:
-    upgrade(site, [], stores_reports=True)
-
-
-def upgrade_to_reports(site: Site) -> None:
-    upgrade(site, ["0.9.0"], stores_reports=False)
-
-
-def upgrade(site: Site, release: list[str], stores_reports: bool) -> None:
-    released = Site(Path(subprocess.check_output([BUILD_RELEASE, *release], text=True).strip()), site.directory, site.stack)
+    released = Site(Path(subprocess.check_output([BUILD_RELEASE], text=True).strip()), site.directory, site.stack)
     source = Cluster(released, "milena", [broker.free_port()], {}, "source")
     target = Cluster(released, "milena", [broker.free_port() for _ in range(3)], {}, "target")
     old, new = ["-b", source.bootstrap], ["-b", target.bootstrap]
@@ -36,9 +28,9 @@ def upgrade(site: Site, release: list[str], stores_reports: bool) -> None:
         target.start(node)
         until("the replicas", lambda: "Partition" not in site.tool("topics", "--describe", "--under-replicated-partitions", *new))
         site.caught_up(target.bootstrap, "old")
-        # A failover works at every stage, and stores its report once every node can read it.
+        # A failover works at every stage, and stores its report.
         failover = site.tool("link", "failover", f"spare{node}", *new)
-        assert "group offsets:" in failover and ("was not stored" in failover) == (node < 3 and not stores_reports), failover
+        assert "group offsets:" in failover and "was not stored" not in failover, failover
     site.tool("link", "verify", "old", *new)
     site.tool("link", "promote", "old", *new)
     site.tool("produce", "orders", *new, text="4\n")

@@ -38,6 +38,10 @@ CHANGES: list[tuple[str, str, object]] = [
     ("POST", "/subjects/imported/versions", avro("imported") | {"id": 50, "version": 7}),
     ("POST", "/subjects/hidden/versions", avro("hidden")),
     ("DELETE", "/subjects/hidden", None),
+    ("POST", "/subjects/:.gone:orders-value/versions", avro("gone")),
+    ("DELETE", "/subjects/:.gone:orders-value", None),
+    ("DELETE", "/subjects/:.gone:orders-value?permanent=true", None),
+    ("DELETE", "/contexts/.gone", None),
     # The erased schema has the highest ID, which must not be given out again.
     ("POST", "/subjects/erased/versions", avro("erased")),
     ("DELETE", "/subjects/erased", None),

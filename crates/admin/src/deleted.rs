@@ -4,45 +4,12 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use milena_client::admin::Admin;
-use milena_protocol::Uuid;
 use milena_support::CollectByInsert;
-use serde::{Deserialize, Serialize};
 
 use crate::extension::{Error, Request, Response, call};
 use crate::storage::{self, StorageRequest};
 
-/// The held topics that a user may see.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct DeletedTopics {
-    /// In the order of their deletion.
-    pub topics: Vec<DeletedTopic>,
-    /// How long a topic that is deleted now is held, by the options of the broker that has responded.
-    pub period_ms: u64,
-}
-
-/// A topic that can be undeleted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct DeletedTopic {
-    /// The name under which it was deleted.
-    pub name: String,
-    pub topic_id: [u8; 16],
-    pub partitions: usize,
-    pub deleted_at_ms: i64,
-    pub purge_at_ms: i64,
-    /// The brokers that have a replica of it.
-    pub brokers: Vec<i32>,
-}
-
-impl DeletedTopic {
-    /// The topic's ID as Kafka's tools print it.
-    pub fn id(&self) -> String {
-        Uuid(self.topic_id).to_string()
-    }
-}
+pub use milena_reports::deleted::*;
 
 pub async fn list(admin: &Admin) -> Result<DeletedTopics, Error> {
     match call(admin, &Request::ListDeleted).await? {

@@ -3,28 +3,12 @@
 use std::time::Duration;
 
 use milena_client::admin::Admin;
-use serde::{Deserialize, Serialize};
 
 use crate::extension::{Error, Request, Response, call_broker_briefly};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub use milena_reports::rebalances::*;
 
-/// An event that began a rebalance, or a member's departure during one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Rebalance {
-    pub time_ms: i64,
-    /// As in the metric `milena_group_rebalances_total`, such as `session_over`.
-    pub cause: String,
-    /// `None` if no member caused it, like `client_id` and `host`.
-    pub member_id: Option<String>,
-    pub instance_id: Option<String>,
-    pub client_id: Option<String>,
-    pub host: Option<String>,
-    /// The client's own explanation. Only some clients of the classic protocol send one.
-    pub reason: Option<String>,
-}
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The rebalances that `coordinator` has seen, the latest first.
 ///

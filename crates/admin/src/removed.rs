@@ -8,45 +8,14 @@ mod room;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use milena_client::admin::Admin;
-use serde::{Deserialize, Serialize};
 
 use crate::extension::{Error, Request, Response, call_broker};
 
-/// Where a piece's batches are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Place {
-    Disk,
-    Store { epoch: i32, random: u64 },
-}
-
-/// The removed records of one segment.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Piece {
-    pub partition: i32,
-    pub place: Place,
-    pub offsets: Range<i64>,
-    /// When its period ends. Release 0.4.0 reports none for a segment that is still part of the log.
-    pub until_ms: Option<i64>,
-}
-
-/// Some batches of a piece. They may go beyond its offsets.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Page {
-    batches: String,
-    /// The position of the next page.
-    pub next: Option<u64>,
-}
+pub use milena_reports::removed::*;
 
 /// What the brokers hold of one topic.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Holdings {
     /// Each with its broker.
     pub pieces: Vec<(i32, Piece)>,
@@ -54,46 +23,13 @@ pub struct Holdings {
     pub unasked: Vec<(i32, String)>,
 }
 
-/// A live topic of which removed records are held.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct HeldRecords {
-    pub name: String,
-    pub topic_id: [u8; 16],
-    /// When the period of the latest removal ends.
-    pub until_ms: i64,
-}
-
 /// The combined responses of all brokers.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Survey {
     /// By name.
     pub topics: BTreeMap<String, HeldRecords>,
     /// Why each of the other brokers has not responded, by ID.
     pub unasked: BTreeMap<i32, String>,
-}
-
-impl HeldRecords {
-    pub fn new(name: String, topic_id: [u8; 16], until_ms: i64) -> Self {
-        Self { name, topic_id, until_ms }
-    }
-}
-
-impl Piece {
-    pub fn new(partition: i32, place: Place, offsets: Range<i64>, until_ms: Option<i64>) -> Self {
-        Self { partition, place, offsets, until_ms }
-    }
-}
-
-impl Page {
-    pub fn new(batches: &[u8], next: Option<u64>) -> Self {
-        Self { batches: BASE64_STANDARD.encode(batches), next }
-    }
-
-    pub fn batches(&self) -> Result<Vec<u8>, Error> {
-        BASE64_STANDARD.decode(&self.batches).map_err(|_| Error::InvalidResponse)
-    }
 }
 
 impl Holdings {

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, TransactionFilter};
+use milena_reports::health::wording::list;
 use serde::Serialize;
 
+const MAX_NAMED: usize = 5;
 const REBALANCING_STATES: [&str; 4] = ["PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
 /// A healthy transactional producer always has a transaction open, so younger ones are not reported.
 const MIN_TRANSACTION_SECONDS: f64 = 5.0;
 /// Several times the default `auto.commit.interval.ms`.
 pub const MIN_STUCK: Duration = Duration::from_secs(60);
-const MAX_NAMED: usize = 5;
 
 /// What is known of a group.
 #[derive(Debug, Clone, Default)]
@@ -43,7 +44,6 @@ pub struct Standing {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Cause {
     pub title: &'static str,
     pub detail: String,
@@ -181,14 +181,6 @@ fn unowned_partitions(group: &Observed) -> BTreeSet<&TopicPartition> {
 /// Lists the partitions for which `condition` holds, if there are any.
 fn named(group: &Observed, condition: impl Fn(&Standing) -> bool) -> Option<String> {
     list(group.partitions.iter().filter(|(_, standing)| condition(standing)).map(|(name, _)| name.to_string()).collect())
-}
-
-pub(crate) fn list(names: Vec<String>) -> Option<String> {
-    match names.len() {
-        0 => None,
-        1..=MAX_NAMED => Some(names.join(", ")),
-        count => Some(format!("{} and {} more", names[..MAX_NAMED].join(", "), count - MAX_NAMED)),
-    }
 }
 
 #[cfg(test)]

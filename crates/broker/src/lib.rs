@@ -8,20 +8,15 @@
 pub mod api;
 mod audit;
 pub mod cluster;
-mod compat;
 pub mod controller;
 pub mod coordinator;
 mod link;
-mod log;
-mod maintenance;
-mod network;
-mod observability;
-mod replica;
+pub mod log;
+pub mod maintenance;
+pub mod network;
+pub mod observability;
+pub mod replica;
 mod replication;
-mod runtime;
+pub mod runtime;
 pub mod server;
-mod startup;
-
-pub use compat::*;
-pub use maintenance::Maintenance;
-pub use replica::Replicas;
+pub mod startup;

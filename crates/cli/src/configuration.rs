@@ -43,9 +43,7 @@ pub(crate) fn load(
             let notes: String = notices.iter().map(|notice| format!("\n  note: {notice}")).collect();
             Err(anyhow!("cannot start with these options:\n  {faults}{notes}"))
         }
-        (Err(error @ LoadError::Source(SourceError::Encoding(_) | SourceError::File(_))), Some(file)) => {
-            Err(anyhow!("{}: {error}", file.display()))
-        }
+        (Err(error @ LoadError::Source(SourceError::File(_))), Some(file)) => Err(anyhow!("{}: {error}", file.display())),
         (Err(error), _) => Err(error.into()),
     }
 }

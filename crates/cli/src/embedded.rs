@@ -54,7 +54,7 @@ pub(crate) fn service_properties_for(config: &BrokerConfig) -> anyhow::Result<Pr
 /// Fails unless the value of `option` has the form of a listener's address.
 pub(crate) fn check_listener(option: &str, properties: &Properties) -> anyhow::Result<()> {
     let listen = properties.get(option).unwrap_or_default();
-    let is_valid = listen.rsplit_once(':').is_some_and(|(host, port)| port.parse::<u16>().is_ok() && !host.contains('/'));
+    let is_valid = HostPort::parse_lenient(listen).is_ok_and(|address| !address.host.contains('/'));
     anyhow::ensure!(is_valid, "{option}={listen}: expected HOST:PORT");
     Ok(())
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use milena_os::process;
 use milena_os::thread::spawn_named;
+use milena_support::lock;
 
 /// Bytes that may wait: some thousand lines.
 const ROOM: usize = 1 << 20;
@@ -113,7 +114,7 @@ impl LogQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 }
 

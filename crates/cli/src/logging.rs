@@ -4,7 +4,7 @@
 //! who reads them (`log_queue`).
 
 use anyhow::Context;
-use milena_broker::loggers::Loggers;
+use milena_broker::observability::loggers::Loggers;
 use milena_config::BrokerConfig;
 use milena_config::broker::{LOG_FORMAT, LOG_LEVEL};
 use std::backtrace::{Backtrace, BacktraceStatus};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use milena_broker::storage::{Recovery, recover_quorum};
+use milena_broker::startup::format::{Recovery, recover_quorum};
 use milena_os::Os;
 
 /// Make a stopped node the only voter of a new quorum, after a majority of the voters is permanently lost.
@@ -25,7 +25,7 @@ pub(crate) fn run(os: &Os, arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.execute {
         println!("Node {} is now the only voter. Start it first, and then the other nodes.", config.node_id);
         println!("Each of them stops once when it first contacts the new quorum, and joins it after a restart.");
-        println!("An old voter that runs an earlier release, or cannot reach this node, must be formatted again before it starts.");
+        println!("An old voter that cannot reach this node must be formatted again before it starts.");
     } else {
         println!("Nothing was changed. Add --execute to make node {} the only voter.", config.node_id);
     }

@@ -7,8 +7,8 @@ use std::thread::available_parallelism;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use milena_broker::adoption;
 use milena_broker::server::{self, InitialTopic, Server, StartError, Stopped};
+use milena_broker::startup::adoption;
 use milena_config::broker::{ADVERTISED_LISTENERS, LOG_FORMAT, NUM_IO_THREADS};
 use milena_config::properties::Properties;
 use milena_config::sources::{Merged, Notice};

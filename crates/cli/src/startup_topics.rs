@@ -75,7 +75,7 @@ impl StartupTopics {
 
     /// Logs the existing topics that differ. A node of a cluster then creates the missing ones in the background.
     pub(crate) fn complete(&self, config: &BrokerConfig, server: &Server) {
-        let image = server.broker().image();
+        let image = server.broker().node.image();
         for topic in self.0.iter().filter(|topic| differs(topic, &image)) {
             let reason = topic.remark("it exists with other partitions or options, which only `milena apply` changes");
             tracing::warn!(reason, "declared_topic_not_applied");

@@ -1,19 +1,19 @@
 //! `milena storage`: formats a node's directories, looks at them, and tells what Kafka's releases are made of. Commands and output
 //! formats are those of `kafka-storage`.
 //!
-//! Not here: what formatting is (`milena_broker::storage`).
+//! Not here: what formatting is (`milena_broker::startup::format`).
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use clap::builder::PossibleValue;
-use milena_broker::storage::{
-    Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, allow_downgrade, format_with_credentials, info,
+use milena_broker::startup::format::{
+    Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, allow_kafka, format_with_credentials, info,
 };
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
+use milena_config::releases;
 use milena_config::{BrokerConfig, HostPort};
-use milena_engine::metadata::{EARLIER_RELEASES, METADATA_VERSION, ScramCredential, ScramUser, releases};
+use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramUser};
 use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_protocol::Uuid;
@@ -77,14 +77,14 @@ struct FormatFlags {
     add_scram: Vec<String>,
 }
 
-/// Let an earlier release start on a stopped node, if it has every feature that the node has used.
+/// Let Kafka start again on a stopped node that Milena has adopted, if Kafka would find all of its records.
 #[derive(Debug, clap::Args)]
 struct DowngradeArguments {
     /// The node's properties file, as for `milena server`.
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// The release that will start.
-    #[arg(long, value_name = "RELEASE", value_parser = earlier_releases())]
+    /// The program that will start.
+    #[arg(long, value_name = "PROGRAM", value_parser = ["kafka"])]
     to: String,
 }
 
@@ -112,20 +112,15 @@ struct DependenciesArguments {
     feature: Vec<String>,
 }
 
-fn earlier_releases() -> Vec<PossibleValue> {
-    let with_commit = |value: PossibleValue| if value.get_name() == "0.3.0" { value.alias("afcace05") } else { value };
-    EARLIER_RELEASES.iter().rev().copied().map(PossibleValue::new).map(with_commit).collect()
-}
-
 /// Does what the words ask for; a failure is told as an error.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let os = Os::real();
     match &arguments.command {
-        Command::AllowDowngrade(DowngradeArguments { config, to }) => {
-            if allow_downgrade(&os, &load(config)?, to)? {
-                println!("Release {to} can now start on this node. Do not start any other earlier release on it.");
+        Command::AllowDowngrade(arguments) => {
+            if allow_kafka(&os, &load(&arguments.config)?)? {
+                println!("Kafka now accepts this node's meta.properties. Restore its metadata log before you start it.");
             } else {
-                println!("This node does not bar release {to}; nothing was changed.");
+                println!("Kafka already accepts this node's meta.properties; nothing was changed.");
             }
             Ok(())
         }

@@ -43,6 +43,8 @@ mod transaction_session;
 pub mod wire;
 
 #[doc(hidden)]
+use milena_support::lock;
+
 pub use budget::MemoryBudget;
 pub use cluster::Node;
 pub use config::ClientConfig;
@@ -68,11 +70,6 @@ pub use transaction_session::{SessionRebalance, TransactionOutcome, TransactionS
 #[doc = include_str!("../../../docs/manual/work-queues.md")]
 #[doc = include_str!("../../../docs/manual/rust-rdkafka.md")]
 struct Manual;
-
-/// Locks `mutex`. No lock is held while application code runs, so poisoning would only repeat a panic of this crate.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
 
 fn runtime() -> Result<tokio::runtime::Handle> {
     tokio::runtime::Handle::try_current()

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use crate::subnet::{Subnet, SubnetError};
 
-/// The feature whose level 1 makes a cluster enforce subnets.
+/// The feature that has level 1 once a cluster stores an ACL with a subnet.
 pub const SUBNET_FEATURE: &str = "milena.access.version";
 /// What the principal of an identity provider's group begins with.
 pub const GROUP_PREFIX: &str = "Group:";
@@ -16,6 +16,7 @@ pub const GROUP_PREFIX: &str = "Group:";
 /// What a cluster's ACLs can match, besides users and single addresses.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AclSupport {
+    /// False only for Kafka before 4.4.
     pub subnets: bool,
     pub groups: bool,
 }
@@ -28,7 +29,7 @@ pub enum NoEffect {
     Host,
     #[error("its host is an IPv4 subnet in IPv6 notation; write it as IPv4, which also matches the clients of an IPv6 listener")]
     MappedSubnet,
-    #[error("the cluster does not enforce subnets")]
+    #[error("subnets need Milena or Kafka 4.4")]
     SubnetsOff,
     #[error("no listener has milena.oauth.groups.claim.name, so no client belongs to a group")]
     GroupsOff,
@@ -43,14 +44,6 @@ pub enum NoEffect {
 }
 
 impl AclSupport {
-    /// Whether the host of an ACL includes `client`.
-    pub fn matches_host(self, host: &str, client: IpAddr) -> bool {
-        match host.parse::<IpAddr>() {
-            Ok(address) => address.to_canonical() == client.to_canonical(),
-            Err(_) => host == "*" || self.subnets && host.parse().is_ok_and(|subnet: Subnet| subnet.contains(client)),
-        }
-    }
-
     /// `None` if an ACL with this principal and host can match a client. `topic` is its name or prefix, if it applies to some topics only.
     pub fn lacks_effect(self, principal: &str, host: &str, topic: Option<&str>) -> Option<NoEffect> {
         if topic.is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))) {
@@ -77,6 +70,14 @@ impl AclSupport {
             Err(SubnetError::Mapped) => Some(NoEffect::MappedSubnet),
             Err(SubnetError::Malformed | SubnetError::PrefixTooLong) => Some(NoEffect::Host),
         }
+    }
+}
+
+/// Whether the host of an ACL includes `client`.
+fn matches_host(host: &str, client: IpAddr) -> bool {
+    match host.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical() == client.to_canonical(),
+        Err(_) => host == "*" || host.parse().is_ok_and(|subnet: Subnet| subnet.contains(client)),
     }
 }
 
@@ -119,8 +120,7 @@ mod tests {
             assert_eq!(ALL.lacks_effect("User:a", subnet, None).is_some(), inside.is_empty(), "{subnet}");
             for client in inside.iter().chain(outside) {
                 let address = client.parse().unwrap();
-                assert_eq!(ALL.matches_host(subnet, address), inside.contains(client), "{subnet} {client}");
-                assert!(!AclSupport::default().matches_host(subnet, address));
+                assert_eq!(matches_host(subnet, address), inside.contains(client), "{subnet} {client}");
             }
         }
     }

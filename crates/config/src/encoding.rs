@@ -1,58 +1,70 @@
-//! Detects the text encoding of a properties file and decodes it.
+//! Decodes the files that users write: UTF-8, or UTF-16 with a byte order mark.
 
-/// Why a configuration file cannot be decoded.
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// What invalid bytes become, and the second byte of a character in UTF-16 without a mark.
+const INVALID: [char; 2] = [char::REPLACEMENT_CHARACTER, '\0'];
+
+/// A file has bytes that are not text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum EncodingError {
-    #[error("the file is encoded in UTF-32; save it as UTF-8")]
-    Utf32,
-    #[error("the file starts as UTF-16 but is truncated or continues in another encoding; save it as UTF-8")]
-    BrokenUtf16,
-    #[error("line {line} contains a NUL character, so the file is binary or partly UTF-16; save it as UTF-8")]
-    Nul { line: usize },
+#[error("line {line} is not valid text; save the file as UTF-8")]
+pub struct EncodingError {
+    pub line: usize,
 }
 
-/// Decodes UTF-16 of either byte order, with or without a byte order mark; anything else as UTF-8 or, failing that, as Latin-1.
+/// The comments of a file format. Invalid bytes are harmless in them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comments {
+    /// `#` to the end of the line, as in TOML.
+    Hash,
+    /// `//` to the end of the line and `/* */`, as in JAAS files and Protobuf.
+    Slashes,
+}
+
+/// Decodes a file of a format without comments.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
-    let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(EncodingError::Utf32),
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes)?,
-        _ => utf8_or_latin1(bytes),
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    match text.find(|character| character == '\0' || has_errors && character == char::REPLACEMENT_CHARACTER) {
+        Some(at) => Err(error_at(&text, at)),
+        None => Ok(text.into_owned()),
+    }
+}
+
+/// Decodes a file of a format with quoted strings and `comments`.
+pub fn decode_with_comments(bytes: &[u8], comments: Comments) -> Result<String, EncodingError> {
+    decode(bytes).or_else(|_| {
+        let text = decode_lossy(bytes);
+        let ranges = comment_ranges(&text, comments);
+        let is_in_comment = |at: usize| ranges.get(ranges.partition_point(|range| range.end <= at)).is_some_and(|range| range.start <= at);
+        match text.match_indices(INVALID).find(|(at, _)| !is_in_comment(*at)) {
+            Some((at, _)) => Err(error_at(&text, at)),
+            None => Ok(text.into_owned()),
+        }
+    })
+}
+
+/// Replaces invalid bytes by U+FFFD. The caller must refuse that character in what it uses.
+pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(bytes).0
+}
+
+/// Checks one line of the result of [`decode_lossy`].
+pub(crate) fn check_line(text: &str, line: usize) -> Result<(), EncodingError> {
+    if text.contains(INVALID) { Err(EncodingError { line }) } else { Ok(()) }
+}
+
+fn error_at(text: &str, at: usize) -> EncodingError {
+    EncodingError { line: text[..at].replace("\r\n", "\n").split(['\n', '\r']).count() }
+}
+
+fn comment_ranges(text: &str, comments: Comments) -> Vec<Range<usize>> {
+    let pattern = match comments {
+        Comments::Hash => r#"(?s)"""(?:[^\\]|\\.)*?"""|'{3}.*?'{3}|"(?:[^"\\]|\\.)*"|'[^']*'|(#[^\r\n]*)"#,
+        Comments::Slashes => r#"(?s)"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|(//[^\r\n]*|/\*.*?\*/)"#,
     };
-    match text.lines().position(|line| line.contains('\0')) {
-        Some(index) => Err(EncodingError::Nul { line: index + 1 }),
-        None => Ok(text),
-    }
-}
-
-/// Decodes each line as UTF-8 or, failing that, as Latin-1, so that editing one line never changes the meaning of another.
-///
-/// A byte order mark is dropped from every line, because concatenated files have several.
-pub(crate) fn utf8_or_latin1(bytes: &[u8]) -> String {
-    bytes
-        .split_inclusive(|byte| matches!(byte, b'\n' | b'\r'))
-        .map(|line| as_one_encoding(line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line)))
-        .collect()
-}
-
-/// Decodes all of `bytes` as UTF-8 or, failing that, all of them as Latin-1.
-pub(crate) fn as_one_encoding(bytes: &[u8]) -> String {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.strip_prefix('\u{feff}').unwrap_or(text).to_owned(),
-        Err(_) => bytes.iter().copied().map(char::from).collect(),
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (pairs, []) = bytes.as_chunks::<2>() else { return Err(EncodingError::BrokenUtf16) };
-    // A line appended by `echo name=value >>` would decode as valid CJK characters.
-    let tail = bytes.rsplit(|byte| *byte == 0).next().unwrap_or_default();
-    if tail.is_ascii() && tail.contains(&b'=') && tail.ends_with(b"\n") {
-        return Err(EncodingError::BrokenUtf16);
-    }
-    let units: Vec<u16> = pairs.iter().copied().map(unit).filter(|unit| *unit != 0xfeff).collect();
-    String::from_utf16(&units).map_err(|_| EncodingError::BrokenUtf16)
+    let strings_and_comments = regex::Regex::new(pattern).expect("the pattern is valid");
+    strings_and_comments.captures_iter(text).filter_map(|found| Some(found.get(1)?.range())).collect()
 }
 
 #[cfg(test)]
@@ -64,27 +76,35 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_decoded_in_both_byte_orders() {
-        let text = "log.dirs=données😀\r\n";
-        for order in [u16::to_le_bytes, u16::to_be_bytes] {
-            for mark in ["", "\u{feff}"] {
-                assert_eq!(decode(&wide(&format!("{mark}{text}"), order)).unwrap(), text);
-            }
+    fn a_byte_order_mark_selects_the_encoding() {
+        let text = "log.dirs=données😀\u{fffd}\r\n";
+        let marked = format!("\u{feff}{text}");
+        for bytes in [wide(&marked, u16::to_le_bytes), wide(&marked, u16::to_be_bytes), marked.clone().into(), text.into()] {
+            assert_eq!(decode(&bytes).unwrap(), text);
         }
     }
 
     #[test]
-    fn a_latin1_line_does_not_affect_other_lines() {
-        assert_eq!(decode(b"\xef\xbb\xbfa=\xc3\xa9\r# \xe9\n\xef\xbb\xbfb=\xe9").unwrap(), "a=é\r# é\nb=é");
+    fn other_encodings_are_refused_with_their_line() {
+        let unmarked = wide("a=1\n", u16::to_le_bytes);
+        assert_eq!(decode(&[b"b=2\r\n", &unmarked[..]].concat()), Err(EncodingError { line: 2 }));
+        assert_eq!(decode(b"a\rb\nc\xe9"), Err(EncodingError { line: 3 }));
+        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError { line: 1 }));
     }
 
     #[test]
-    fn mixed_and_unsupported_encodings_are_refused() {
-        let utf16 = wide("a=1\n", u16::to_le_bytes);
-        assert_eq!(decode(&[b"b=2\n", &utf16[..]].concat()), Err(EncodingError::Nul { line: 2 }));
-        for appended in [&b"b=2\n"[..], b"b=22\n", b"\x00\xd8"] {
-            assert_eq!(decode(&[&utf16, appended].concat()), Err(EncodingError::BrokenUtf16));
+    fn invalid_bytes_are_harmless_only_in_comments() {
+        let cases: [(&[u8], Comments, Option<usize>); 7] = [
+            (b"# l'\xe9t\xe9\na = 'C:\\' # \xe9\n", Comments::Hash, None),
+            (b"# \xe9\na = \"\\\"# \xe9\"", Comments::Hash, Some(2)),
+            (b"a = \"\"\"\n\"\n# \xe9\"\"\"", Comments::Hash, Some(3)),
+            (b"/* l'\xe9t\xe9\n \xe9 */ a = \"b\"; // \xe9", Comments::Slashes, None),
+            (b"// \xe9\nurl = \"http://\xe9\"", Comments::Slashes, Some(2)),
+            (b"/* a */ \xe9 /* b */", Comments::Slashes, Some(1)),
+            (b"# \xe9", Comments::Slashes, Some(1)),
+        ];
+        for (bytes, comments, line) in cases {
+            assert_eq!(decode_with_comments(bytes, comments).err().map(|error| error.line), line, "{}", bytes.escape_ascii());
         }
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(EncodingError::Utf32));
     }
 }

@@ -24,7 +24,7 @@ pub mod broker_config;
 pub mod client_metrics;
 pub mod describe;
 pub mod dynamic;
-mod encoding;
+pub mod encoding;
 mod environment;
 pub mod group;
 pub mod group_config;

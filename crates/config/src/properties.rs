@@ -8,7 +8,7 @@
 //! escapes              \t \n \r \f \\ \= \: \# \! \u00e9; any other escaped character is itself
 //! ```
 //!
-//! A later line of the same key wins. Text is UTF-8 or UTF-16; a line that is neither is read as Latin-1, as in Java.
+//! A later line of the same key wins. Text is UTF-8, or UTF-16 with a byte order mark. Only a comment may have invalid bytes.
 //! Not here: what a key means.
 
 use std::collections::BTreeMap;
@@ -23,6 +23,8 @@ pub struct Properties {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesError {
+    #[error(transparent)]
+    Encoding(#[from] encoding::EncodingError),
     #[error("line {line}: `\\u` must be followed by four hexadecimal digits")]
     BadUnicodeEscape { line: usize },
     #[error("line {line}: a key is missing before the separator")]
@@ -34,7 +36,7 @@ pub enum PropertiesError {
 impl Properties {
     /// Parses a whole file and refuses lines without a key. For hand-edited files, use [`crate::sources::Sources`].
     pub fn parse(bytes: &[u8]) -> Result<Self, PropertiesError> {
-        Self::parse_text(&encoding::decode(bytes).unwrap_or_else(|_| encoding::utf8_or_latin1(bytes)))
+        Self::parse_text(&encoding::decode_lossy(bytes))
     }
 
     pub(crate) fn parse_text(text: &str) -> Result<Self, PropertiesError> {
@@ -90,6 +92,7 @@ pub(crate) struct Entry {
 /// The entries of a file in order, including duplicates.
 pub(crate) fn entries(text: &str) -> impl Iterator<Item = Result<Entry, PropertiesError>> {
     logical_lines(text).into_iter().map(|(line, logical)| {
+        encoding::check_line(&logical, line)?;
         let (key, value) = split(&logical);
         Ok(Entry { line, key: unescape(key, line)?, value: unescape(value, line)? })
     })
@@ -102,7 +105,8 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;
     for (at, natural) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
-        let natural = natural.trim_start_matches(BLANKS);
+        // Concatenated files have several byte order marks.
+        let natural = natural.trim_start_matches('\u{feff}').trim_start_matches(BLANKS);
         if open.is_none() && (natural.is_empty() || natural.starts_with(['#', '!'])) {
             continue;
         }

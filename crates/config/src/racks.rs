@@ -40,7 +40,7 @@ impl ClientRacks {
             }
             ranges.push(range);
         }
-        ranges.sort_by_key(|range| Reverse(range.subnet.prefix));
+        ranges.sort_by_key(|range| Reverse(range.subnet.prefix()));
         Ok(Self { ranges })
     }
 

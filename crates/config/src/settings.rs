@@ -123,24 +123,8 @@ pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> O
     // Only what has about as many letters can be meant; a stranger's name may be long.
     let letters = name.chars().take(NAME_MAX + 1).count();
     let known = known.filter(|other| letters <= NAME_MAX && letters.abs_diff(other.len()) <= FAR);
-    let (distance, found) = known.map(|other| (distance(name, other), other)).min()?;
+    let (distance, found) = known.map(|other| (strsim::damerau_levenshtein(name, other), other)).min()?;
     (distance <= FAR && distance < name.len() / 2).then(|| found.to_owned())
-}
-
-/// Levenshtein's: how many letters to add, drop or change.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (at, letter) in left.chars().enumerate() {
-        let mut diagonal = at;
-        row[0] = at + 1;
-        for (column, other) in right.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *other);
-            diagonal = row[column + 1];
-            row[column + 1] = changed.min(row[column] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
 }
 
 #[cfg(test)]

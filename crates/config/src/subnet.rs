@@ -3,12 +3,11 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// The addresses of one family that begin with the same bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Subnet {
-    network: IpAddr,
-    pub(crate) prefix: u32,
-}
+pub(crate) struct Subnet(IpNet);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SubnetError {
@@ -21,7 +20,11 @@ pub(crate) enum SubnetError {
 impl Subnet {
     /// An IPv4 client of an IPv6 listener counts as IPv4.
     pub(crate) fn contains(self, address: IpAddr) -> bool {
-        network_of(address.to_canonical(), self.prefix) == Some(self.network)
+        self.0.contains(&address.to_canonical())
+    }
+
+    pub(crate) fn prefix(self) -> u8 {
+        self.0.prefix_len()
     }
 }
 
@@ -36,15 +39,7 @@ impl FromStr for Subnet {
         if address.to_canonical() != address {
             return Err(SubnetError::Mapped);
         }
-        let network = network_of(address, prefix).ok_or(SubnetError::PrefixTooLong)?;
-        Ok(Self { network, prefix })
+        let network = prefix.try_into().ok().and_then(|prefix| IpNet::new(address, prefix).ok());
+        Ok(Self(network.ok_or(SubnetError::PrefixTooLong)?.trunc()))
     }
-}
-
-/// `address` with only its first `prefix` bits. `None` if it has fewer bits.
-fn network_of(address: IpAddr, prefix: u32) -> Option<IpAddr> {
-    Some(match address {
-        IpAddr::V4(address) => IpAddr::V4((address.to_bits() & u32::MAX.checked_shl(32_u32.checked_sub(prefix)?).unwrap_or(0)).into()),
-        IpAddr::V6(address) => IpAddr::V6((address.to_bits() & u128::MAX.checked_shl(128_u32.checked_sub(prefix)?).unwrap_or(0)).into()),
-    })
 }

@@ -268,6 +268,11 @@ impl TimestampType {
     }
 }
 
+/// Two topics cannot coexist if this is equal for their names, because metrics do not tell `.` from `_`.
+pub fn collision_key(name: &str) -> String {
+    name.replace('.', "_")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -30,11 +30,12 @@ mod settings;
 mod survey;
 mod tier;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_config::properties::Properties;
 use milena_gateway::Port;
 pub use milena_gateway::StartError;
+use milena_support::lock;
 use tokio::sync::Semaphore;
 
 use crate::session::Sessions;
@@ -107,11 +108,6 @@ impl Console {
             tokio::join!(listener::accept(socket, tls, api::routes(app.clone())), app.sessions.expire_periodically(&app.settings));
         })
     }
-}
-
-/// Locks `mutex`. The guarded values are caches, which stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Milliseconds since 1970.

@@ -168,7 +168,7 @@ fn mechanisms(options: &Options, has_oidc: bool) -> Result<Vec<Mechanism>, Start
     }
     let names = options.get("sasl.mechanism").unwrap_or(PASSWORD_MECHANISMS);
     let parsed = names.split(',').filter_map(|name| name.trim().to_ascii_uppercase().parse::<Mechanism>().ok());
-    let usable: Vec<Mechanism> = parsed.filter(|mechanism| !matches!(mechanism, Mechanism::OAuthBearer)).collect();
+    let usable: Vec<Mechanism> = parsed.filter(|mechanism| matches!(mechanism, Mechanism::Plain | Mechanism::Scram(_))).collect();
     if usable.is_empty() && !has_oidc {
         let reason = format_args!("the console's login needs one of {PASSWORD_MECHANISMS}, not `{names}`, or the console.oidc.* options");
         return Err(invalid("sasl.mechanism", reason));

@@ -83,7 +83,7 @@ impl Subject {
 
     /// Whether `acls` allow the operation.
     pub fn may(&self, acls: &Acls, operation: AclOperation, resource: Resource<'_>) -> bool {
-        let requester = self.requester(acls);
+        let requester = self.requester();
         let patterns = acls.of_resource(resource.kind, resource.name);
         let own = patterns.map(|pattern| requester.principals().flat_map(move |principal| pattern.of_principal(principal)).map(rule));
         requester.may(Operation(operation.to_wire()), own)
@@ -96,7 +96,7 @@ impl Subject {
         if self.may(acls, operation, Resource { kind, name: UNNAMED }) {
             return true;
         }
-        let requester = self.requester(acls);
+        let requester = self.requester();
         let own = acls.of_type(kind).flat_map(|pattern| requester.principals().flat_map(move |principal| pattern.of_principal(principal)));
         let wanted = Operation(operation.to_wire());
         own.filter(|acl| acl.permission == AclPermissionType::Allow && requester.is_covered_by(&rule(acl), wanted)).any(|acl| {
@@ -106,14 +106,8 @@ impl Subject {
         })
     }
 
-    fn requester(&self, acls: &Acls) -> Requester<'_> {
-        Requester {
-            principal: &self.principal,
-            groups: &self.groups,
-            address: self.host,
-            enforces_subnets: acls.enforces_subnets(),
-            allows_without_acl: self.allow_if_no_acl,
-        }
+    fn requester(&self) -> Requester<'_> {
+        Requester { principal: &self.principal, groups: &self.groups, address: self.host, allows_without_acl: self.allow_if_no_acl }
     }
 }
 

@@ -78,7 +78,7 @@ impl Column {
 fn text_or_hex(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) => text.to_owned(),
-        Err(_) => bytes.iter().fold("0x".to_owned(), |digits, byte| digits + &format!("{byte:02x}")),
+        Err(_) => format!("0x{}", hex::encode(bytes)),
     }
 }
 

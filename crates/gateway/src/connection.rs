@@ -50,7 +50,7 @@ impl CallerConnection {
             Ok(own @ (Mechanism::Plain | Mechanism::Scram(_))) => {
                 [own].into_iter().chain(scram.into_iter().filter(|it| *it != own)).collect()
             }
-            Ok(Mechanism::OAuthBearer) | Err(_) => scram.into_iter().chain([Mechanism::Plain]).collect(),
+            Ok(Mechanism::OAuthBearer | Mechanism::Gssapi) | Err(_) => scram.into_iter().chain([Mechanism::Plain]).collect(),
         };
         let is_own = |name: &str| CREDENTIALS.contains(&name) || name.starts_with("sasl.oauthbearer.");
         let client =

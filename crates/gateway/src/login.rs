@@ -4,12 +4,13 @@
 //! logged in before does not queue behind unknown credentials, and guessing is slowed for each user name alone.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, ErrorKind};
 use milena_security::sasl::Mechanism;
+use milena_support::lock;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{sleep_until, timeout};
 
@@ -187,11 +188,6 @@ impl<S> Logins<S> {
         let entry = format!("{} required {options};", mechanism.login_module());
         self.connection.client.clone().set("sasl.mechanism", mechanism.name())?.set("sasl.jaas.config", entry)
     }
-}
-
-/// The guarded values are caches, which stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn quoted(text: &str) -> String {

@@ -24,13 +24,14 @@ mod schemas;
 mod settings;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::properties::Properties;
 use milena_gateway::Port;
 pub use milena_gateway::StartError;
 use milena_security::ConfigError;
+use milena_support::lock;
 
 use self::body::Bodies;
 use self::callers::Callers;
@@ -131,9 +132,4 @@ fn log_reload(outcome: Result<(), ConfigError>) {
         Ok(()) => tracing::info!("http_proxy_certificate_reloaded"),
         Err(error) => tracing::warn!(%error, "http_proxy_certificate_reload_failed"),
     }
-}
-
-/// The guarded values are tables whose entries are independent, so they stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

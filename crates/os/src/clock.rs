@@ -3,10 +3,11 @@
 //! Two clocks always go together: the wall clock, which may jump and stamps records, and the monotonic one, which deadlines use.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use milena_support::lock;
 use tokio::sync::Notify;
 use tokio::time::Sleep;
 
@@ -172,7 +173,7 @@ pub struct SimulatedClock {
 impl SimulatedClock {
     /// Moves the wall clock, not the monotonic one, by `ms` (negative: back).
     pub fn jump(&self, ms: i64) {
-        let mut wall = self.wall_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut wall = lock(&self.wall_ms);
         *wall = wall.saturating_add(ms);
     }
 
@@ -182,7 +183,7 @@ impl SimulatedClock {
 
     fn now(&self) -> (i64, Duration) {
         let monotonic = self.started().elapsed();
-        let began = *self.wall_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let began = *lock(&self.wall_ms);
         (began.saturating_add(i64::try_from(monotonic.as_millis()).unwrap_or(i64::MAX)), monotonic)
     }
 }
@@ -229,7 +230,7 @@ impl ManualClock {
     }
 
     fn times(&self) -> MutexGuard<'_, Times> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.times)
     }
 }
 

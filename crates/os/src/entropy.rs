@@ -3,8 +3,10 @@
 //! Not here: secrets' formats and identifiers with a meaning; callers make those from the bytes.
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
+
+use milena_support::lock;
 
 /// Where random bytes come from. Cheap to clone; clones of a seeded source share one sequence.
 #[derive(Debug, Clone)]
@@ -27,7 +29,7 @@ impl Entropy {
     pub fn fill(&self, bytes: &mut [u8]) {
         match self {
             Self::Real => fill_from_kernel(bytes),
-            Self::Seeded(random) => random.lock().unwrap_or_else(PoisonError::into_inner).fill(bytes),
+            Self::Seeded(random) => lock(random).fill(bytes),
         }
     }
 

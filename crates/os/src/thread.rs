@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use milena_support::lock;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
@@ -162,7 +163,7 @@ impl Queue {
     fn serve(&self, thread: u64) {
         loop {
             let next = {
-                let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut jobs = lock(&self.jobs);
                 if self.thread.load(Ordering::Acquire) != thread {
                     return;
                 }
@@ -174,7 +175,7 @@ impl Queue {
     }
 
     async fn serve_with_latency(&self, disk: &SimDisk) {
-        let jobs = || self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = || lock(&self.jobs);
         while let Some(job) = std::future::poll_fn(|context| jobs().poll_recv(context)).await {
             let latency = disk.next_latency();
             if !latency.is_zero() {
@@ -222,7 +223,7 @@ impl Worker {
             // Simulated jobs are late but never hang.
             return Ok(());
         }
-        let mut thread = worker.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thread = lock(&worker.thread);
         let number = worker.queue.thread.fetch_add(1, Ordering::AcqRel) + 1;
         let serving = Arc::clone(&worker.queue);
         *thread = Some(spawn_named(&worker.name, move || serving.serve(number))?);

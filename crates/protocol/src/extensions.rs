@@ -13,8 +13,6 @@ pub struct Field {
     /// The message, and the place in it.
     pub carrier: &'static str,
     pub tag: u32,
-    /// The first release that has it.
-    pub since: &'static str,
     pub content: &'static str,
     /// Empty unless the field carries a client's request. Otherwise only a node may send the message, which needs ClusterAction.
     pub requests: &'static [Request],
@@ -42,11 +40,11 @@ impl Field {
 }
 
 macro_rules! fields {
-    ($($name:ident: $carrier:literal, $tag:literal, $since:literal, $content:literal $(, $requests:ident)?;)*) => {
+    ($($name:ident: $carrier:literal, $tag:literal, $content:literal $(, $requests:ident)?;)*) => {
         $(
             #[doc = $content]
             pub const $name: Field =
-                Field { carrier: $carrier, tag: $tag, since: $since, content: $content, requests: fields!(@requests $($requests)?) };
+                Field { carrier: $carrier, tag: $tag, content: $content, requests: fields!(@requests $($requests)?) };
         )*
         /// Every field, in the order of the reference.
         pub const ALL: &[Field] = &[$($name),*];
@@ -56,44 +54,44 @@ macro_rules! fields {
 }
 
 fields! {
-    TOPICS: "CreateTopics without topics, and its response", 10_000, "0.4.0", "Deleted topics, removed records and audit events", TOPIC_REQUESTS;
-    STORAGE: "DescribeLogDirs, and its response", 10_000, "0.2.0", "Health, repair and the object store", STORAGE_REQUESTS;
-    LINKS: "DescribeLogDirs, and its response", 10_000, "0.3.0", "Cluster links", LINK_REQUESTS;
-    GROUP_LIVENESS: "ListGroups, and its response per group", 10_000, "0.9.0", "A number that is higher for a more recently active group", LIVENESS_REQUESTS;
-    DUE_RECORDS: "DescribeShareGroupOffsets per group, and its response per partition", 10_000, "0.10.0", "The due records of a share group, and the age of the oldest", DUE_REQUESTS;
-    PEER_REQUEST: "OffsetForLeaderEpoch", 10_000, "0.2.0", "A replica's question to a peer, for repair and retention";
-    LINK_NODE_REQUEST: "OffsetForLeaderEpoch", 10_001, "0.3.0", "A request of a link's driver to a broker";
-    QUEUE_REQUEST: "OffsetForLeaderEpoch", 10_002, "0.10.0", "A coordinator's request to the leader of a share group's partitions";
-    PEER_RESPONSE: "OffsetForLeaderEpoch response", 10_000, "0.2.0", "The answer to any of those";
-    PEER_BATCHES: "OffsetForLeaderEpoch response", 10_001, "0.2.0", "The record batches for a repair";
-    LINK_CHANGE: "AllocateProducerIds", 10_000, "0.3.0", "A change of a link";
-    RESTORE_TOPIC: "AllocateProducerIds", 10_001, "0.3.0", "Restoring a topic from its directories";
-    RESTORE_BACKUP: "AllocateProducerIds", 10_002, "0.3.0", "Restoring the metadata from a backup";
-    STORE_CHANGE: "AllocateProducerIds", 10_003, "0.4.0", "A change of the object store's owner";
-    HELD_CHANGE: "AllocateProducerIds", 10_004, "0.4.0", "Undeleting or purging a held topic";
-    AUDIT_REQUEST: "AllocateProducerIds", 10_005, "0.4.0", "A change of the audit outbox";
-    DEAD_LETTER_TOPIC: "AllocateProducerIds", 10_006, "0.4.0", "Creating a share group's dead-letter topic";
-    DECISION: "AllocateProducerIds response", 10_000, "0.3.0", "The controller's decision on any of those, with its metadata offset";
-    LOG_POSITIONS: "BrokerHeartbeat", 10_000, "0.1.0", "The positions of logs";
-    IMPAIRED_REPLICAS: "BrokerHeartbeat", 10_001, "0.2.0", "Impaired replicas";
-    SUSPICIONS: "BrokerHeartbeat", 10_002, "0.2.0", "Suspected brokers";
-    LOAD: "BrokerHeartbeat", 10_003, "0.2.0", "The broker's load";
-    CUTS: "BrokerHeartbeat", 10_004, "0.3.0", "Broken connections";
-    FORWARDED_LOGIN: "Envelope", 10_000, "0.10.0", "The client's groups, and whether it has logged in with a SCRAM password";
-    METADATA_OFFSET: "Envelope response", 10_000, "0.1.0", "The metadata offset that includes a forwarded change";
-    FORWARDED: "AddRaftVoter and RemoveRaftVoter", 10_000, "0.4.0", "A mark that a broker has audited the change and passes it on";
-    HELD_TIME: "Fetch response to a follower", 10_000, "0.3.0", "How long the leader held the request";
-    INTERRUPTIBLE: "Fetch response to a follower", 10_001, "0.7.0", "A mark that the leader answers a waiting fetch when another request follows it";
-    STORE_OFFER: "Fetch response to a follower", 10_002, "0.8.0", "A mark that the next response may go through the object store";
-    STORE_REFERENCE: "Fetch response to a follower", 10_003, "0.8.0", "The objects that hold the actual response, and their key";
-    CONTINUATION: "Fetch response to a follower, per partition", 10_000, "0.3.0", "The end of purged tombstones, or the start of the local log";
-    PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "0.3.0", "The offset from which pipelined records were read";
-    COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "0.4.0", "The end of the leader's compaction";
-    COMPACTED_EPOCHS: "Fetch response to a follower, per partition", 10_003, "0.8.0", "The leader epochs that begin in the compacted records, in the format of `leader-epoch-checkpoint`";
-    MARKED_TOPIC: "WriteTxnMarkers, per topic", 10_000, "0.4.0", "The topic's ID";
-    REUSED_FROM: "ReadShareGroupState, per partition", 10_000, "0.2.0", "The earlier use of a group's name";
-    ADDED_AT: "A partition in the metadata log", 10_000, "0.11.0", "When the partition was added to an existing topic";
-    SETTLED_PARTITIONS: "An offset in `__consumer_offsets`", 10_000, "0.11.0", "The number of partitions in which the group is not owed offset 0";
+    TOPICS: "CreateTopics without topics, and its response", 10_000, "Deleted topics, removed records and audit events", TOPIC_REQUESTS;
+    STORAGE: "DescribeLogDirs, and its response", 10_000, "Health, repair and the object store", STORAGE_REQUESTS;
+    LINKS: "DescribeLogDirs, and its response", 10_000, "Cluster links", LINK_REQUESTS;
+    GROUP_LIVENESS: "ListGroups, and its response per group", 10_000, "A number that is higher for a more recently active group", LIVENESS_REQUESTS;
+    DUE_RECORDS: "DescribeShareGroupOffsets per group, and its response per partition", 10_000, "The due records of a share group, and the age of the oldest", DUE_REQUESTS;
+    PEER_REQUEST: "OffsetForLeaderEpoch", 10_000, "A replica's question to a peer, for repair and retention";
+    LINK_NODE_REQUEST: "OffsetForLeaderEpoch", 10_001, "A request of a link's driver to a broker";
+    QUEUE_REQUEST: "OffsetForLeaderEpoch", 10_002, "A coordinator's request to the leader of a share group's partitions";
+    PEER_RESPONSE: "OffsetForLeaderEpoch response", 10_000, "The answer to any of those";
+    PEER_BATCHES: "OffsetForLeaderEpoch response", 10_001, "The record batches for a repair";
+    LINK_CHANGE: "AllocateProducerIds", 10_000, "A change of a link";
+    RESTORE_TOPIC: "AllocateProducerIds", 10_001, "Restoring a topic from its directories";
+    RESTORE_BACKUP: "AllocateProducerIds", 10_002, "Restoring the metadata from a backup";
+    STORE_CHANGE: "AllocateProducerIds", 10_003, "A change of the object store's owner";
+    HELD_CHANGE: "AllocateProducerIds", 10_004, "Undeleting or purging a held topic";
+    AUDIT_REQUEST: "AllocateProducerIds", 10_005, "A change of the audit outbox";
+    DEAD_LETTER_TOPIC: "AllocateProducerIds", 10_006, "Creating a share group's dead-letter topic";
+    DECISION: "AllocateProducerIds response", 10_000, "The controller's decision on any of those, with its metadata offset";
+    LOG_POSITIONS: "BrokerHeartbeat", 10_000, "The positions of logs";
+    IMPAIRED_REPLICAS: "BrokerHeartbeat", 10_001, "Impaired replicas";
+    SUSPICIONS: "BrokerHeartbeat", 10_002, "Suspected brokers";
+    LOAD: "BrokerHeartbeat", 10_003, "The broker's load";
+    CUTS: "BrokerHeartbeat", 10_004, "Broken connections";
+    FORWARDED_LOGIN: "Envelope", 10_000, "The client's groups, and whether it has logged in with a SCRAM password";
+    METADATA_OFFSET: "Envelope response", 10_000, "The metadata offset that includes a forwarded change";
+    FORWARDED: "AddRaftVoter and RemoveRaftVoter", 10_000, "A mark that a broker has audited the change and passes it on";
+    HELD_TIME: "Fetch response to a follower", 10_000, "How long the leader held the request";
+    INTERRUPTIBLE: "Fetch response to a follower", 10_001, "A mark that the leader answers a waiting fetch when another request follows it";
+    STORE_OFFER: "Fetch response to a follower", 10_002, "A mark that the next response may go through the object store";
+    STORE_REFERENCE: "Fetch response to a follower", 10_003, "The objects that hold the actual response, and their key";
+    CONTINUATION: "Fetch response to a follower, per partition", 10_000, "The end of purged tombstones, or the start of the local log";
+    PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "The offset from which pipelined records were read";
+    COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "The end of the leader's compaction";
+    COMPACTED_EPOCHS: "Fetch response to a follower, per partition", 10_003, "The leader epochs that begin in the compacted records, in the format of `leader-epoch-checkpoint`";
+    MARKED_TOPIC: "WriteTxnMarkers, per topic", 10_000, "The topic's ID";
+    REUSED_FROM: "ReadShareGroupState, per partition", 10_000, "The earlier use of a group's name";
+    ADDED_AT: "A partition in the metadata log", 10_000, "When the partition was added to an existing topic";
+    SETTLED_PARTITIONS: "An offset in `__consumer_offsets`", 10_000, "The number of partitions in which the group is not owed offset 0";
 }
 
 const fn request(name: &'static str, purpose: &'static str, permission: &'static str) -> Request {
@@ -153,11 +151,6 @@ const STORAGE_REQUESTS: &[Request] = &[
     request("stage_stray", "Chooses a stray directory for a restore", ALTER),
     request("restore_topic", "Creates a topic from the chosen directories", ALTER),
     request("describe_tier", "Lists the records in each tier", DESCRIBE),
-    request(
-        "restore_backup",
-        "Describes or restores the backup, for the tools of release 0.3.0",
-        "Describe on the cluster, and Alter to restore",
-    ),
     request("describe_backup", "Describes a backup", DESCRIBE),
     request("restore", "Restores a backup's metadata", ALTER),
     request("finish_restore", "Marks a restore as finished", ALTER),
@@ -169,7 +162,7 @@ const STORAGE_REQUESTS: &[Request] = &[
 const LINK_REQUESTS: &[Request] = &[
     request("status", "Returns the status of links", DESCRIBE),
     request("create", "Creates a link", ALTER_LINK),
-    request("create_excluding", "Creates a link that leaves topics out", ALTER_LINK),
+    request("create_excluding", "Another name for `create`", ALTER_LINK),
     request("create_beside_schemas", "Creates a link although both clusters have `_schemas`", ALTER_LINK),
     request("select", "Changes the selected topics and groups", ALTER_LINK),
     request("split", "Moves topics to a new link", ALTER_LINK),

@@ -12,7 +12,6 @@ pub mod errors;
 #[doc(hidden)]
 pub mod extensions;
 pub mod hash;
-pub mod kafka_4_4;
 pub mod messages;
 pub mod records;
 pub mod wire;

@@ -25,7 +25,6 @@ type TopicAcls = Option<Arc<Rules>>;
 struct Rules {
     /// The ACLs on topics.
     acls: Vec<Acl>,
-    enforces_subnets: bool,
 }
 
 pub(crate) struct CertificateLogins {
@@ -80,8 +79,11 @@ impl CertificateLogins {
     async fn read_rules(&self) -> milena_client::Result<Rules> {
         let mut acls = self.admin.describe_acls(&AclFilter::any()).await?;
         acls.retain(|acl| acl.resource.kind == AclResourceType::Topic);
-        let subnets = acls.iter().any(|acl| is_subnet(&acl.host)) && milena_admin::access::enforces_subnets(&self.admin).await?;
-        Ok(Rules { acls, enforces_subnets: subnets })
+        if acls.iter().any(|acl| is_subnet(&acl.host)) && !milena_admin::access::enforces_subnets(&self.admin).await? {
+            // Kafka before 4.4 ignores them.
+            acls.retain(|acl| !is_subnet(&acl.host));
+        }
+        Ok(Rules { acls })
     }
 }
 
@@ -89,8 +91,7 @@ impl Grants {
     /// As for a password, every operation also needs Describe. `allow.everyone.if.no.acl.found` does not apply.
     pub(crate) fn allows(&self, address: IpAddr, operation: AclOperation, topic: &str) -> bool {
         let Some(rules) = &self.acls else { return true };
-        let enforces_subnets = rules.enforces_subnets;
-        let requester = Requester { principal: &self.principal, groups: &[], address, enforces_subnets, allows_without_acl: false };
+        let requester = Requester { principal: &self.principal, groups: &[], address, allows_without_acl: false };
         let topic = AclResource::literal(AclResourceType::Topic, topic);
         [AclOperation::Describe, operation].into_iter().all(|it| milena_admin::access::allows(&rules.acls, &requester, it, &topic))
     }

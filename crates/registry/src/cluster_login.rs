@@ -25,7 +25,7 @@ pub(crate) struct ClusterLogin {
     operations: Mutex<HashMap<(IpAddr, String), Vec<AclOperation>>>,
 }
 
-/// Kafka and releases before 0.11.0 decide only for the address of the connection, which is the registry's.
+/// Kafka decides only for the address of the connection, which is the registry's.
 pub(crate) struct Fallback {
     /// When a broker last turned out to be one of those. `None` after a broker has decided for an address.
     since: Mutex<Option<Instant>>,

@@ -30,13 +30,14 @@ mod store;
 mod subject;
 mod validation;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 pub use milena_gateway::StartError;
 use milena_gateway::{Caller, CallerConnection, Certificate, Logins, Port};
 use milena_security::ConfigError;
+use milena_support::lock;
 use tokio::sync::Semaphore;
 
 use self::certificate_login::CertificateLogins;
@@ -161,9 +162,4 @@ fn log_reload(outcome: Result<(), ConfigError>) {
         Ok(()) => tracing::info!("registry_certificate_reloaded"),
         Err(error) => tracing::warn!(%error, "registry_certificate_reload_failed"),
     }
-}
-
-/// The guarded values are caches, which stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -177,8 +177,7 @@ fn hash_rule(rule: &Value, hash: &mut Md5) {
 
 impl fmt::Display for Guid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hex = format!("{:032x}", u128::from_be_bytes(self.0));
-        write!(f, "{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+        uuid::Uuid::from_bytes(self.0).fmt(f)
     }
 }
 
@@ -186,10 +185,8 @@ impl FromStr for Guid {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
-        let guid = u128::from_str_radix(&text.replace('-', ""), 16).map(|number| Self(number.to_be_bytes()));
-        guid.ok()
-            .filter(|guid| guid.to_string().eq_ignore_ascii_case(text))
-            .ok_or_else(|| Error::data(format_args!("{text:?} is not a GUID")))
+        let guid = text.parse::<uuid::fmt::Hyphenated>().map_err(|_| Error::data(format_args!("{text:?} is not a GUID")))?;
+        Ok(Self(guid.into_uuid().into_bytes()))
     }
 }
 

@@ -23,6 +23,8 @@ pub mod avro;
 #[cfg(feature = "client")]
 pub mod client;
 #[doc(hidden)]
+pub mod comparison;
+#[doc(hidden)]
 pub mod cost;
 mod definition;
 mod error;

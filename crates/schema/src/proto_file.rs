@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 
+use milena_config::encoding::{Comments, decode_with_comments};
+
 use crate::wire::Framed;
 use crate::{Error, Format, MAX_REFERENCED_BYTES, MAX_REFERENCES, Result, Schema, Source, file};
 
@@ -96,7 +98,7 @@ fn read_text(path: &Path) -> Result<String> {
     if read.map_err(|error| Error::schema(format_args!("cannot read {}: {error}", path.display())))? > MAX_REFERENCED_BYTES {
         return Err(invalid(path, format_args!("the file is larger than the limit of {MAX_REFERENCED_BYTES} bytes")));
     }
-    milena_config::decode_text(&bytes).map_err(|error| invalid(path, error))
+    decode_with_comments(&bytes, Comments::Slashes).map_err(|error| invalid(path, error))
 }
 
 fn invalid(path: &Path, problem: impl Display) -> Error {

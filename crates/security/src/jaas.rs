@@ -15,6 +15,8 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
+use milena_config::encoding::{Comments, decode_with_comments};
+
 use crate::sasl::Mechanism;
 use crate::{ConfigError, Options, ReadFile};
 
@@ -113,7 +115,7 @@ fn find_written(
 /// The first of `sections` that has entries. Java treats an empty section as absent.
 fn read_section(options: &Options, sections: &[&str], read: ReadFile<'_>) -> Result<Vec<Entry>, ConfigError> {
     let Some(bytes) = options.file(FILE_OPTION, read)? else { return Ok(Vec::new()) };
-    let text = milena_config::decode_text(&bytes).map_err(|error| ConfigError::new(FILE_OPTION, error))?;
+    let text = decode_with_comments(&bytes, Comments::Slashes).map_err(|error| ConfigError::new(FILE_OPTION, error))?;
     let mut file = parse_file(&text).map_err(|error| ConfigError::new(FILE_OPTION, error))?;
     Ok(sections.iter().find_map(|name| file.remove(*name).filter(|entries| !entries.is_empty())).unwrap_or_default())
 }

@@ -71,7 +71,7 @@ pub(crate) fn translate(given: &Options, protocol: SecurityProtocol, read: ReadF
             }
             "ssl.certificate.location" | "ssl.key.location" => {
                 let bytes = given.file(alias, read)?.unwrap_or_default();
-                options.set(java, milena_config::decode_text(&bytes).map_err(|error| ConfigError::new(alias, error))?);
+                options.set(java, milena_config::encoding::decode_lossy(&bytes));
             }
             _ => options.set(java, value),
         }

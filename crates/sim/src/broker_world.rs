@@ -275,7 +275,7 @@ impl Life<'_> {
             return Err(violated("starts", "a directory is offline whose disk is sound".to_owned()));
         }
         self.faulted |= has_lost_directory;
-        self.world.table.count(&mut self.world.causes, &broker.server().broker().log_directories.repairs());
+        self.world.table.count(&mut self.world.causes, &broker.server().broker().replicas.log_directories.repairs());
         let mut clients = Vec::new();
         for _ in 0..3 {
             clients.push(Client::connect(&self.os.net, broker.address()).await.map_err(CallError::Io)?);

@@ -86,7 +86,7 @@ pub(crate) fn marking(broker: i32, is_marked: bool) -> IncrementalAlterConfigsRe
 
 /// As the first broker that runs has it.
 fn published(cluster: &TestCluster) -> Arc<Partition> {
-    let of_broker = |id| cluster.inspect(id, |server| server.broker().image().partition(TOPIC, PartitionIndex(0)).cloned())?;
+    let of_broker = |id| cluster.inspect(id, |server| server.broker().node.image().partition(TOPIC, PartitionIndex(0)).cloned())?;
     cluster.broker_ids().into_iter().find_map(of_broker).expect("a broker runs and knows the topic")
 }
 

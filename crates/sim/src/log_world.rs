@@ -14,10 +14,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::cleaner::pass::{Pass, PassError, Progress};
-use milena_broker::disk::compacted::Placed;
-use milena_broker::disk::offline::DirectoryFailed;
-use milena_broker::disk::{Located, LogDirectories, PartitionFiles, Standing};
+use milena_broker::log::compacted::Placed;
+use milena_broker::log::{Located, PartitionFiles};
+use milena_broker::maintenance::cleaner::pass::{Pass, PassError, Progress};
+use milena_broker::replica::log_dirs::offline::DirectoryFailed;
+use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_engine::log::compact::KeyMemory;
 use milena_engine::log::{AppendError, Ask, ClosedLog, Effects, FileKind, Log, LogOptions, ProducerError, ResumePoint};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId};

@@ -207,7 +207,7 @@ async fn watch_holders(cluster: &TestCluster) -> Violation {
 fn check_holders(cluster: &TestCluster) -> Checked {
     let ends = |id: i32| {
         cluster.inspect(id, |server| {
-            let hosted = server.broker().partitions.hosted();
+            let hosted = server.broker().replicas.partitions.hosted();
             let replica = hosted.by_name(TOPIC)?.partition(PartitionIndex(0))?;
             Some((id, replica.durable_end(), replica.high_watermark()))
         })?
@@ -221,7 +221,7 @@ fn check_holders(cluster: &TestCluster) -> Checked {
 
 /// The newest state that a running broker knows.
 fn published(cluster: &TestCluster) -> Arc<Partition> {
-    let of_broker = |id| cluster.inspect(id, |server| server.broker().image().partition(TOPIC, PartitionIndex(0)).cloned())?;
+    let of_broker = |id| cluster.inspect(id, |server| server.broker().node.image().partition(TOPIC, PartitionIndex(0)).cloned())?;
     cluster.broker_ids().into_iter().filter_map(of_broker).max_by_key(|partition| partition.epoch).expect("a broker knows the topic")
 }
 

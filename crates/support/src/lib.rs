@@ -3,9 +3,11 @@
 mod backoff;
 mod collect;
 mod limiter;
+mod lock;
 #[cfg(feature = "s3")]
 pub mod s3;
 
 pub use backoff::Backoff;
 pub use collect::CollectByInsert;
 pub use limiter::{Counts, Limiter};
+pub use lock::lock;

@@ -9,8 +9,7 @@ use crate::cluster::EXTENSION_TAG;
 
 /// Links everything in the cluster at `bootstrap_servers`.
 pub fn create(name: &str, bootstrap_servers: &str) -> LinkRequest {
-    let mut source = SourceSettings::default();
-    source.bootstrap_servers = bootstrap_servers.to_owned();
+    let source = SourceSettings { bootstrap_servers: bootstrap_servers.to_owned(), ..SourceSettings::default() };
     LinkRequest::Create { name: name.to_owned(), source, selection: Selection::default(), bytes_per_second: 0 }
 }
 

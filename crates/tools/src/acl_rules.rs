@@ -1,7 +1,6 @@
 //! What `milena acls` and `milena apply` know about ACLs: which operations a resource has, and what a change does to the cluster.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use milena_admin::access::{self, Access};
 use milena_client::admin::{Acl, AclOperation, AclPatternType, AclPermissionType, AclResource, AclResourceType, Admin};
@@ -11,14 +10,8 @@ use milena_support::CollectByInsert;
 
 use crate::arguments::join;
 
-/// How long a broker may take to show the feature level that the first subnet has raised.
-const GATE_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
 pub(crate) const GROUP_DENIAL: &str =
     "a Deny for a group is refused, because a member can log in without its groups; deny the users, or allow only other groups";
-pub(crate) const SILENT_CONTROLLER: &str =
-    "the cluster did not begin to enforce subnets, because a controller is down or runs a release before 0.10.0";
 
 /// A shorthand for the operations that a client needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +65,7 @@ fn supported_operations(kind: AclResourceType) -> &'static [AclOperation] {
 /// What a cluster does with new ACLs.
 #[derive(Debug, Clone)]
 pub(crate) struct Rules {
-    /// `None` from Kafka, and from releases before 0.10.0.
+    /// `None` from Kafka.
     pub(crate) access: Option<Access>,
     pub(crate) enforces_subnets: bool,
 }
@@ -80,10 +73,7 @@ pub(crate) struct Rules {
 impl Rules {
     pub(crate) async fn of(admin: &Admin) -> Result<Self, milena_admin::extension::Error> {
         let access = access::describe(admin, None).await?;
-        let enforces_subnets = match &access {
-            Some(access) => access.enforces_subnets,
-            None => access::enforces_subnets(admin).await?,
-        };
+        let enforces_subnets = access.is_some() || access::enforces_subnets(admin).await?;
         Ok(Self { access, enforces_subnets })
     }
 
@@ -93,26 +83,17 @@ impl Rules {
         self.support().lacks_effect(&acl.principal, &acl.host, names_topic.then_some(&acl.resource.name))
     }
 
-    /// Why `acl` would match no client if it were added. The first subnet makes Milena enforce subnets, unless there is an obstacle.
+    /// Why `acl` would match no client if it were added.
     pub(crate) fn would_lack_effect(&self, acl: &Acl) -> Option<String> {
         let is_super_user = self.access.as_ref().is_some_and(|access| access.super_users.contains(&acl.principal));
         if is_super_user && acl.permission == AclPermissionType::Deny {
             return Some("it denies a super user, to whom no ACL applies".to_owned());
         }
-        match (self.lacks_effect(acl)?, &self.access) {
-            (NoEffect::SubnetsOff, Some(access)) => access.subnet_obstacle.clone(),
-            (NoEffect::SubnetsOff, None) => Some("subnets need Milena 0.10.0 or Kafka 4.4".to_owned()),
-            (reason, _) => Some(reason.to_string()),
-        }
+        self.lacks_effect(acl).map(|reason| reason.to_string())
     }
 
     pub(crate) fn is_group_denial(&self, acl: &Acl) -> bool {
         self.support().groups && acl.permission == AclPermissionType::Deny && acl.principal.starts_with(GROUP_PREFIX)
-    }
-
-    /// Whether adding `acl` should make the cluster enforce subnets.
-    pub(crate) fn is_first_subnet(&self, acl: &Acl) -> bool {
-        self.lacks_effect(acl) == Some(NoEffect::SubnetsOff) && self.would_lack_effect(acl).is_none()
     }
 
     pub(crate) fn allows_without_acl(&self) -> bool {
@@ -127,7 +108,6 @@ impl Rules {
             principal: &access.principal,
             groups: &groups,
             address: access.address?,
-            enforces_subnets: self.enforces_subnets || access.subnet_obstacle.is_none(),
             allows_without_acl: access.allows_without_acl,
         };
         Some(access.is_unrestricted || access::allows(acls, &requester, operation, resource))
@@ -136,16 +116,6 @@ impl Rules {
     fn support(&self) -> AclSupport {
         AclSupport { subnets: self.enforces_subnets, groups: self.access.as_ref().is_some_and(|access| access.has_groups) }
     }
-}
-
-/// Whether the cluster enforces subnets, shortly after the first one has been added.
-pub(crate) async fn has_begun_to_enforce_subnets(admin: &Admin) -> bool {
-    let enforced = async {
-        while !access::enforces_subnets(admin).await.is_ok_and(|is_enforced| is_enforced) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(GATE_TIMEOUT, enforced).await.is_ok()
 }
 
 /// One warning for each resource pattern that `allow.everyone.if.no.acl.found` stops or begins to apply to.

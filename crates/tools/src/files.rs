@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use milena_client::TopicPartition;
+use milena_config::encoding::{Comments, decode_with_comments};
 use serde_json::Value;
 
 use crate::context::Context;
@@ -27,6 +28,10 @@ pub(crate) fn bytes(path: &Path) -> Result<Vec<u8>> {
 
 pub(crate) fn text(path: &Path) -> Result<String> {
     milena_config::decode_text(&bytes(path)?).map_err(|error| invalid(path, error))
+}
+
+pub(crate) fn text_with_comments(path: &Path, comments: Comments) -> Result<String> {
+    decode_with_comments(&bytes(path)?, comments).map_err(|error| invalid(path, error))
 }
 
 pub(crate) fn invalid(path: &Path, problem: impl std::fmt::Display) -> Failure {

@@ -45,3 +45,5 @@ pub use dispatch::{Builtin, dispatch};
 pub use profile::is_client_variable;
 pub use schemas::{RegistryHealth, is_option as is_registry_option, registry_health};
 pub use signals::{StopSignal, StopSignals};
+pub use table::spaced_table;
+pub use time::age;

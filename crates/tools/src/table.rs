@@ -55,6 +55,15 @@ impl Table {
     }
 }
 
+/// The lines of a table with wide gaps. `headings` are separated by spaces.
+pub fn spaced_table(headings: &str, rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut table = Table::narrow(&Vec::from_iter(headings.split(' ')));
+    for row in rows {
+        table.row(&Vec::from_iter(row.iter().map(|cell| cell as &dyn Display)));
+    }
+    table.lines("  ").map(|line| format!("{}\n", line.trim_end())).collect()
+}
+
 /// The cell of a value that may be missing or empty.
 pub(crate) fn or_dash(value: Option<impl Display>) -> String {
     value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())

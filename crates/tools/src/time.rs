@@ -34,7 +34,7 @@ fn split_zone(text: &str) -> (&str, &str) {
 }
 
 /// Such as `45s`, `3m20s`, `5h10m` or `2d4h`.
-pub(crate) fn age(seconds: f64) -> String {
+pub fn age(seconds: f64) -> String {
     match seconds.round() as u64 {
         whole @ ..60 => format!("{whole}s"),
         whole @ ..3600 => format!("{}m{}s", whole / 60, whole % 60),

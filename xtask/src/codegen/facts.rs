@@ -281,8 +281,6 @@ pub struct EnumFact {
 #[derive(Debug, Clone)]
 pub struct Facts {
     pub messages: Vec<File>,
-    /// The APIs that have a newer version in Kafka 4.4, each with all its versions.
-    pub kafka_4_4: Vec<File>,
     pub records: Vec<File>,
     pub errors: Vec<ErrorFact>,
     pub enums: Vec<EnumFact>,

@@ -15,10 +15,10 @@ use anyhow::{Context, Result, bail, ensure};
 use emit::Generated;
 
 /// Folders below crates/protocol that hold nothing but what is generated.
-const WHOLE_FOLDERS: [&str; 4] = ["src/kafka_4_4", "src/messages", "src/records", "tests/it/json"];
+const WHOLE_FOLDERS: [&str; 3] = ["src/messages", "src/records", "tests/it/json"];
 
 /// Their first files, which name all others.
-const TOP_MODULES: [&str; 4] = ["src/kafka_4_4/mod.rs", "src/messages/mod.rs", "src/records/mod.rs", "tests/it/json/mod.rs"];
+const TOP_MODULES: [&str; 3] = ["src/messages/mod.rs", "src/records/mod.rs", "tests/it/json/mod.rs"];
 
 /// Writes what is stale, or with `check` fails when something is.
 pub fn run(root: &Path, check: bool) -> Result<()> {

@@ -16,7 +16,6 @@ pub fn facts(root: &Path) -> Result<Facts> {
     messages.sort_by_key(|file| file.api.as_ref().map_or(-1, |api| api.key));
     Ok(Facts {
         messages,
-        kafka_4_4: folder(root, "kafka_4_4")?,
         records: folder(root, "records")?,
         errors: error_codes(&root.join("errors.txt"))?,
         enums: enumerations(&root.join("enums.txt"))?,
@@ -207,8 +206,7 @@ impl Parser {
     fn finish(mut self) -> Result<File> {
         let path = self.out.path.clone();
         if let Some((key, name)) = self.key_line.take() {
-            let folder = if path.starts_with("kafka_4_4/") { "kafka_4_4" } else { "messages" };
-            let want = format!("{folder}/{key:02}_{}.msg", snake(&name));
+            let want = format!("messages/{key:02}_{}.msg", snake(&name));
             ensure!(path == want, "{path}: should be {want}");
             let accepts = self.accepts.with_context(|| format!("{path}: no accepts line"))?;
             let advertises = self.advertises.with_context(|| format!("{path}: no advertises line"))?;

@@ -25,7 +25,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "milena-broker",
         &[
             "milena-engine",
-            "milena-admin",
+            "milena-reports",
             "milena-client",
             "milena-security",
             "milena-http",
@@ -53,7 +53,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "milena-http-proxy",
         &["milena-fields", "milena-gateway", "milena-schema", "milena-client", "milena-security", "milena-http", "milena-config"],
     ),
-    ("milena-admin", &["milena-client", "milena-config", "milena-protocol"]),
+    ("milena-reports", &["milena-client", "milena-config", "milena-protocol"]),
+    ("milena-admin", &["milena-reports", "milena-client", "milena-config", "milena-protocol"]),
     ("milena-operations", &["milena-admin", "milena-engine", "milena-fields", "milena-client", "milena-config"]),
     (
         "milena-tools",

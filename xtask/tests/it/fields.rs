@@ -10,6 +10,11 @@ use xtask::codegen::parse;
 /// Kafka's class holds the type alone and takes the version in front of it for the frame.
 const OTHERWISE_NAMED: &str = "ControlRecordTypeSchema";
 
+/// The classes are those of Kafka 4.3. The messages of these APIs have one more version in 4.4.
+const NEWER: [&str; 5] = ["ApiVersions", "DeleteGroups", "StreamsGroupDescribe", "StreamsGroupHeartbeat", "TxnOffsetCommit"];
+const RENAMED_IN_4_4: [(&str, &str); 2] =
+    [("acceptable_recovery_lag_legacy", "acceptable_recovery_lag"), ("generation_id_or_member_epoch", "generation_id")];
+
 fn protocol() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/protocol")
 }
@@ -17,7 +22,24 @@ fn protocol() -> PathBuf {
 fn messages() -> BTreeMap<String, Message> {
     let facts = parse::facts(&protocol().join("facts")).unwrap();
     let files = facts.messages.into_iter().chain(facts.records);
-    files.flat_map(|file| file.messages).map(|message| (message.name.clone(), message)).collect()
+    files.flat_map(|file| file.messages).map(|message| (message.name.clone(), in_kafka_4_3(message))).collect()
+}
+
+fn in_kafka_4_3(mut message: Message) -> Message {
+    if !NEWER.iter().any(|api| matches!(message.name.strip_prefix(api), Some("Request" | "Response"))) {
+        return message;
+    }
+    message.versions.high -= 1;
+    let highest = message.versions.high;
+    for shape in &mut message.structs {
+        shape.fields.retain(|field| field.versions.low <= highest);
+        for field in &mut shape.fields {
+            if let Some((_, old)) = RENAMED_IN_4_4.iter().find(|(new, _)| *new == field.name) {
+                field.name = (*old).to_owned();
+            }
+        }
+    }
+    message
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Submits the events of the schema registry or of Connect to the cluster's audit log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_client::admin::Admin;
+use milena_support::lock;
 use tokio::time::Instant;
 
 use super::{Change, Step, Submission, User};
@@ -62,7 +63,7 @@ impl Reporter {
 
     /// Records a denial or a failed login, which the broker samples. A failure is ignored, since the request is refused anyway.
     pub async fn note(&self, user: User, step: Step) {
-        let off_until = *self.0.off_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let off_until = *lock(&self.0.off_until);
         if off_until.is_none_or(|until| Instant::now() >= until) {
             drop(tokio::time::timeout(PROBE_TIMEOUT, self.submit(&user, step)).await);
         }
@@ -75,7 +76,7 @@ impl Reporter {
         let is_off = matches!(response, Ok(Response::AuditIsOff) | Err(Error::Unsupported));
         if !matches!(response, Err(Error::Client(_))) {
             self.0.is_on.store(!is_off, Ordering::Relaxed);
-            *self.0.off_until.lock().unwrap_or_else(PoisonError::into_inner) = is_off.then(|| Instant::now() + OFF_FOR);
+            *lock(&self.0.off_until) = is_off.then(|| Instant::now() + OFF_FOR);
         }
         match response {
             Ok(Response::Begun(token)) => Ok(Some(token)),

@@ -11,10 +11,10 @@ use milena_client::{Error, ErrorCode, ErrorKind};
 use serde::Serialize;
 use tokio::task::JoinSet;
 
+use super::SCHEMAS_TOPIC;
 use super::fallback::{self, Stored};
-use super::registry::{self, SCHEMAS_TOPIC};
-use super::report::{DiskReport, HealthOptions, HealthResponse, NodeReport};
-use super::view::{BrokerView, ClusterView, Contact, Gap};
+use super::{BrokerView, ClusterView, Contact, Gap};
+use super::{DiskReport, HealthOptions, HealthResponse, NodeReport};
 use crate::link::origin;
 use crate::storage::{StorageError, StorageRequest};
 
@@ -79,7 +79,7 @@ async fn collect_view(admin: &Admin, options: HealthOptions) -> ClusterView {
     let (cluster, listing) = match describe_cluster(admin).await {
         Ok(described) => described,
         Err(error) => {
-            view.gaps.push(Gap::of(None, "cannot describe the cluster", &error));
+            view.gaps.push(gap_of(None, "cannot describe the cluster", &error));
             return view;
         }
     };
@@ -108,7 +108,7 @@ async fn collect_view(admin: &Admin, options: HealthOptions) -> ClusterView {
     } else {
         complete(admin, &mut view, &sources).await;
     }
-    if registry::held_schema_topics(&view).next().is_some() {
+    if super::held_schema_topics(&view).next().is_some() {
         view.has_linked_schemas = tokio::time::timeout(PROBE_TIMEOUT, origin::is_copy(admin, SCHEMAS_TOPIC)).await.unwrap_or(false);
     }
     view
@@ -193,9 +193,6 @@ async fn complete(admin: &Admin, view: &mut ClusterView, sources: &[Source]) {
             Err(error) => view.gaps.push(report_gap(source.id, "did not describe the cluster", &error)),
         }
     }
-    if view.active_controller().is_some() && view.voters().all(|(_, voter)| voter.lag.is_none()) {
-        fallback::add_progress(admin, view).await;
-    }
     let unlisted = view.brokers().filter(|(_, broker)| broker.contact == Contact::NotProbed && !broker.is_fenced).map(|(node, _)| {
         let message = format!("broker {} was not probed: the bootstrap server lists no address for it on this listener", node.id);
         Gap { node: Some(node.id), message, ..Gap::default() }
@@ -206,7 +203,7 @@ async fn complete(admin: &Admin, view: &mut ClusterView, sources: &[Source]) {
 
 fn report_gap(id: i32, what: &str, error: &StorageError) -> Gap {
     match error {
-        StorageError::Client(error) => Gap::of(Some(id), &format!("broker {id} {what}"), error),
+        StorageError::Client(error) => gap_of(Some(id), &format!("broker {id} {what}"), error),
         _ => Gap { node: Some(id), message: format!("broker {id} {what}: {error}"), ..Gap::default() },
     }
 }
@@ -215,9 +212,7 @@ fn is_unsupported(error: &Error) -> bool {
     error.kind() == ErrorKind::UnsupportedVersion || error.code() == Some(ErrorCode::UnsupportedVersion)
 }
 
-impl Gap {
-    pub(super) fn of(node: Option<i32>, what: &str, error: &Error) -> Self {
-        let is_denied = matches!(error.code(), Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed));
-        Self { node, is_denied, is_unsupported: is_unsupported(error), hides_topics: false, message: format!("{what}: {error}") }
-    }
+pub(super) fn gap_of(node: Option<i32>, what: &str, error: &Error) -> Gap {
+    let is_denied = matches!(error.code(), Some(ErrorCode::ClusterAuthorizationFailed | ErrorCode::TopicAuthorizationFailed));
+    Gap { node, is_denied, is_unsupported: is_unsupported(error), hides_topics: false, message: format!("{what}: {error}") }
 }

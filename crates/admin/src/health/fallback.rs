@@ -9,7 +9,8 @@ use milena_client::admin::{Admin, ConfigResource, LogDir, QuorumDescription, Quo
 use milena_client::{ErrorCode, ErrorKind, TopicPartition};
 use tokio::time::timeout;
 
-use super::view::{ClusterView, Contact, Gap, PartitionView, QuorumView, TopicView, VoterView};
+use super::collect::gap_of;
+use super::{ClusterView, Contact, Gap, PartitionView, QuorumView, TopicView, VoterView};
 
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(6);
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +63,7 @@ pub(super) async fn complete(admin: &Admin, view: &mut ClusterView, stored: Stor
         Ok(Err(error))
             if !error.is_retriable() && error.kind() != ErrorKind::Timeout && error.code() != Some(ErrorCode::RequestTimedOut) =>
         {
-            view.gaps.push(Gap::of(None, "cannot describe the quorum", &error));
+            view.gaps.push(gap_of(None, "cannot describe the quorum", &error));
         }
         Ok(Err(_)) | Err(_) => view.quorum = Some(QuorumView::default()),
     }
@@ -73,7 +74,7 @@ fn gap(message: &str) -> Gap {
 }
 
 async fn topics(admin: &Admin) -> Result<Vec<TopicView>, Gap> {
-    let failed = |error| Gap::of(None, "cannot describe the topics", &error);
+    let failed = |error| gap_of(None, "cannot describe the topics", &error);
     let names: Vec<String> = admin.list_topics().await.map_err(failed)?.into_iter().map(|topic| topic.name).collect();
     let mut topics = Vec::new();
     if names.is_empty() {
@@ -105,7 +106,7 @@ async fn check_no_hidden_topic(admin: &Admin, listed: &[TopicView], mut stored: 
     if names.is_empty() {
         return Ok(());
     }
-    let failed = |error| Gap::of(None, "cannot check for hidden topics", &error);
+    let failed = |error| gap_of(None, "cannot check for hidden topics", &error);
     let mut denied = Vec::new();
     for (name, topic) in admin.describe_topics(&names).await.map_err(failed)? {
         match topic {
@@ -125,7 +126,7 @@ async fn check_no_hidden_topic(admin: &Admin, listed: &[TopicView], mut stored: 
 
 /// After a failure, `min_isr` is 0 for the remaining topics, so no rule about it applies.
 async fn set_min_isr(admin: &Admin, view: &mut ClusterView) -> Result<(), Gap> {
-    let failed = |error| Gap::of(None, "cannot read min.insync.replicas", &error);
+    let failed = |error| gap_of(None, "cannot read min.insync.replicas", &error);
     let resources: Vec<ConfigResource> = view.topics.iter().flatten().map(|topic| ConfigResource::topic(&topic.name)).collect();
     let mut configs = admin.describe_configs(&resources).await.map_err(failed)?;
     for topic in view.topics.iter_mut().flatten() {
@@ -137,21 +138,6 @@ async fn set_min_isr(admin: &Admin, view: &mut ClusterView) -> Result<(), Gap> {
         topic.partitions.iter_mut().for_each(|partition| partition.min_isr = partition.replicas.len().min(value.unwrap_or(1)));
     }
     Ok(())
-}
-
-/// Adds the voters' lag where the active controller is an earlier release, whose probe does not include it.
-pub(super) async fn add_progress(admin: &Admin, view: &mut ClusterView) {
-    let mut described = ClusterView::default();
-    match timeout(CONTROLLER_TIMEOUT, admin.describe_quorum()).await {
-        Ok(Ok(quorum)) => set_quorum(&mut described, &quorum),
-        Ok(Err(error)) => view.gaps.push(Gap::of(None, "cannot describe the quorum", &error)),
-        Err(_) => view.gaps.push(gap("cannot describe the quorum: timed out")),
-    }
-    for (node, progress) in described.voters() {
-        if let Some(voter) = view.nodes.get_mut(&node.id).and_then(|node| node.voter.as_mut()) {
-            (voter.lag, voter.is_silent) = (progress.lag, progress.is_silent);
-        }
-    }
 }
 
 fn set_quorum(view: &mut ClusterView, quorum: &QuorumDescription) {
@@ -174,7 +160,7 @@ fn set_quorum(view: &mut ClusterView, quorum: &QuorumDescription) {
 async fn set_reassignments(admin: &Admin, view: &mut ClusterView) {
     let mut moving: BTreeMap<_, _> = match timeout(CONTROLLER_TIMEOUT, admin.list_reassignments()).await {
         Ok(Ok(moving)) => moving,
-        Ok(Err(error)) => return view.gaps.push(Gap::of(None, "cannot list reassignments", &error)),
+        Ok(Err(error)) => return view.gaps.push(gap_of(None, "cannot list reassignments", &error)),
         Err(_) => return view.gaps.push(gap("cannot list reassignments: timed out")),
     };
     for topic in view.topics.iter_mut().flatten() {

@@ -8,20 +8,11 @@ use milena_client::TopicPartition;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_support::CollectByInsert;
 
-use super::{Backlog, backlogs};
+use super::{Backlog, Progress, backlogs};
 use crate::partitions::Offsets;
-
-/// Where a group stands in one partition's log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Progress {
-    pub committed: Option<i64>,
-    /// From the log start offset to the high watermark.
-    pub log: Range<i64>,
-}
 
 /// The lag of one group.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct GroupLag {
     pub partitions: BTreeMap<TopicPartition, PartitionLag>,
     /// The topics that could not be described, for example because the user lacks the permission.
@@ -30,7 +21,6 @@ pub struct GroupLag {
 
 /// A group's lag in one partition.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct PartitionLag {
     pub committed: Option<i64>,
     /// `None` if the partition has no leader, or its leader reported no offsets.
@@ -41,7 +31,6 @@ pub struct PartitionLag {
 
 /// The sums over some partitions. The figures cover only the partitions in which they are known.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Total {
     pub records: i64,
     pub missed: i64,
@@ -52,29 +41,6 @@ pub struct Total {
     pub unknown_partitions: usize,
     /// The partitions that `seconds` omits.
     pub untimed_partitions: usize,
-}
-
-impl Progress {
-    /// The first offset that the group can still read. Without a commit, nothing shows that it has read any record.
-    pub fn position(&self) -> i64 {
-        self.committed.unwrap_or(0).max(self.log.start)
-    }
-
-    /// Whether the commit is beyond the log's end. The lag is then unknown: the group skips the records up to its commit.
-    pub fn is_ahead(&self) -> bool {
-        self.committed > Some(self.log.end)
-    }
-
-    /// The offsets that wait. It is 0 if `backlog` shows that none of them has a record.
-    pub fn waiting(&self, backlog: Option<Backlog>) -> i64 {
-        // A client may commit any number.
-        if backlog == Some(Backlog::Empty) { 0 } else { self.log.end.saturating_sub(self.position()).max(0) }
-    }
-
-    /// The offsets that were deleted before the group had read them.
-    pub fn missed(&self) -> i64 {
-        self.committed.filter(|offset| *offset >= 0).map_or(0, |offset| (self.log.start - offset).max(0))
-    }
 }
 
 impl GroupLag {

@@ -3,11 +3,9 @@
 //! Transaction markers, aborted records and offsets that compaction or retention has emptied do not count. The records of an open
 //! transaction do, because the group waits for them.
 //!
-//! Reading order: this file, `search` (one partition's batches), `fetching` (the requests to one leader), `group` (a group's totals).
+//! Reading order: this file, [`milena_reports::lag`] (the search in one partition), `group` (a group's totals).
 
-mod fetching;
 mod group;
-mod search;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +15,9 @@ use milena_client::TopicPartition;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_support::CollectByInsert;
 
-pub use self::fetching::{FETCH_VERSION, fetch_until_decided};
-pub use self::group::{GroupLag, PartitionLag, Progress, Total};
-pub use self::search::{Aborted, Backlog, Search};
+pub use milena_reports::lag::*;
+
+pub use self::group::{GroupLag, PartitionLag, Total};
 
 /// A group's committed offset in a partition.
 pub type Place = (TopicPartition, i64);

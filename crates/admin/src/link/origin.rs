@@ -1,27 +1,10 @@
-//! Asks whether a topic is the copy of a cluster link, and how that link has ended. The answer outlasts the link.
+//! Asks a broker whether a topic is a copy that a link has made.
 
 use milena_client::admin::Admin;
-use serde::{Deserialize, Serialize};
 
 use crate::extension::{Error, Request, Response, call};
 
-/// Where a topic's records have come from.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Origin {
-    /// No link has created the topic.
-    Own,
-    /// The link keeps it read-only.
-    Linked {
-        link: String,
-    },
-    Promoted,
-    /// The source may have had records from `end` on in the first partition.
-    FailedOver {
-        end: i64,
-    },
-}
+pub use milena_reports::link::origin::*;
 
 /// Needs Describe on the topic. A broker that does not know the topic yet refuses with UNKNOWN_TOPIC_ID, and releases before 0.10.0
 /// with INVALID_REQUEST.

@@ -7,7 +7,6 @@
 
 mod destination;
 mod report;
-pub mod wire;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -15,6 +14,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, GroupDescription, GroupMember};
 use milena_client::{ErrorCode, TopicPartition};
+pub use milena_reports::live_seek as wire;
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::destination::{Destination, Mismatch, Positions, check_skip, resolve};
@@ -49,13 +49,10 @@ pub struct Seek {
 
 /// Why a seek has not begun.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     #[error("the group cannot be moved while it runs, because {0}")]
     Obstacle(Obstacle),
-    #[error(
-        "the group's coordinator is Apache Kafka or a release of Milena before 0.10.0, which cannot move a running group; stop its consumers"
-    )]
+    #[error("the group's coordinator is Apache Kafka, which cannot move a running group; stop its consumers")]
     Unsupported,
     #[error("a live seek moves at most {PARTITIONS_MAX} partitions; name fewer topics")]
     TooManyPartitions,

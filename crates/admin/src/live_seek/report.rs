@@ -11,7 +11,6 @@ use serde::Serialize;
 use super::{Member, Mismatch};
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Report {
     pub partitions: BTreeMap<TopicPartition, Move>,
     /// The late members that were removed from the group.
@@ -21,7 +20,6 @@ pub struct Report {
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Move {
     pub outcome: Outcome,
     /// The committed offset when the members had released the partition.
@@ -43,7 +41,6 @@ pub enum Outcome {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Problem {
     #[error("the seek was cancelled, and nothing was moved")]
     Cancelled,
@@ -73,7 +70,7 @@ fn waiting_for(members: &[Member], in_transactions: &[TopicPartition], after: Du
 }
 
 fn listed(items: &[impl Display]) -> String {
-    crate::stall::list(items.iter().map(ToString::to_string).collect()).unwrap_or_default()
+    crate::health::wording::list(items.iter().map(ToString::to_string).collect()).unwrap_or_default()
 }
 
 impl Outcome {

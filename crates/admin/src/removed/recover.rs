@@ -106,7 +106,7 @@ impl Reader<'_> {
             Ok(Response::Page(page)) => page,
             other => return Err(other.err().unwrap_or(extension::Error::InvalidResponse).to_string()),
         };
-        let (bytes, mut end) = (page.batches().map_err(|error| error.to_string())?, None);
+        let (bytes, mut end) = (page.batches().ok_or("the response of the broker is invalid")?, None);
         for batch in batch::batches(&bytes) {
             end = Some(batch.ok().filter(RawBatch::checksum_matches).ok_or("a batch is corrupt")?.last_offset() + 1);
         }

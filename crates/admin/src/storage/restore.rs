@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::verify::{self, Brokers, Depth, Findings, StoredPartition, Verification, first_broker};
-use super::{BackupPartition, BackupReport, BackupTopic, OwnerState, RestoreOptions, StorageReport, StorageRequest, TierPartition};
+use super::{
+    BackupPartition, BackupReport, BackupTopic, OwnerState, RETENTION_PAUSE_MS, RestoreOptions, StorageReport, StorageRequest,
+    TierPartition,
+};
 
 const POLL: Duration = Duration::from_millis(500);
 /// How many polls may pass without progress. Copying compacted topics takes as long as it takes, so only that ends the wait.
@@ -16,8 +19,6 @@ const STALLED_POLLS: u32 = 240;
 const DAMAGED_POLLS: u32 = 20;
 /// After this many polls without progress, the operator is told the cause.
 const QUIET_POLLS: u32 = 10;
-/// A restore pauses the retention of topics that would lose records within this time.
-pub const RETENTION_PAUSE_MS: i64 = 24 * 3600 * 1000;
 /// The clock of a worker or of another broker may be this far off, so a restore does not rely on later commits.
 pub const CLOCK_MARGIN_MS: i64 = 5000;
 /// Only this topic is replaced in a cluster that may be in use.
@@ -26,7 +27,6 @@ const GROUPS_TOPIC: &str = "__consumer_offsets";
 
 /// A restore that has not changed anything yet.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Preview {
     /// With the topics to replace and to pause.
     pub options: RestoreOptions,
@@ -35,7 +35,6 @@ pub struct Preview {
 
 /// A restore whose partitions have continued the store, as far as they can.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Restored {
     /// What the store had once its former owner could no longer change it. Its findings cover the whole restore.
     pub verification: Verification,

@@ -5,10 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use milena_client::ErrorCode;
 use milena_support::CollectByInsert;
 
 use super::{
-    BackupPartition, BackupReport, BackupTopic, RestoreOptions, StorageReport, StorageRequest, StoredPage, StoredPosition, TierPartition,
+    BackupPartition, BackupReport, BackupTopic, RestoreOptions, StorageError, StorageReport, StorageRequest, StoredPage, StoredPosition,
+    TierPartition,
 };
 
 /// The positions in one request, without and with reading contents.
@@ -22,15 +24,36 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub trait Brokers {
     /// The IDs of the live brokers.
     fn live(&self) -> impl Future<Output = Result<Vec<i32>, String>>;
-    fn call(&self, broker: i32, request: &StorageRequest) -> impl Future<Output = Result<StorageReport, String>>;
+    fn call(&self, broker: i32, request: &StorageRequest) -> impl Future<Output = Result<StorageReport, CallError>>;
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
     /// Tells the operator what is happening. The same text may come again and again.
     fn show_progress(&self, text: &str);
 }
 
+/// Why a broker returned no report.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct CallError {
+    pub message: String,
+    /// The caller lacks a permission, so another attempt would fail too.
+    pub is_denied: bool,
+}
+
+impl From<StorageError> for CallError {
+    fn from(error: StorageError) -> Self {
+        let is_denied = matches!(&error, StorageError::Client(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed));
+        Self { message: error.to_string(), is_denied }
+    }
+}
+
+impl From<CallError> for String {
+    fn from(error: CallError) -> Self {
+        error.message
+    }
+}
+
 /// Whose records are read. The objects of the other topics are compared by name and size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Depth {
     None,
     /// Those that a restore copies to the disks.
@@ -41,7 +64,6 @@ pub enum Depth {
 
 /// What a command has found. It succeeds only without problems and unchecked items.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Findings {
     /// What is missing, corrupt or wrong.
     pub problems: Vec<String>,
@@ -53,7 +75,6 @@ pub struct Findings {
 
 /// What the store has of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredPartition {
     /// The manifest as the first page saw it, with the records and faults of all pages.
     pub stored: StoredPage,
@@ -65,7 +86,6 @@ pub struct StoredPartition {
 
 /// The result of [`verify`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verification {
     pub backup: BackupReport,
     /// The partitions of the topics that have records, by topic name and index.
@@ -185,7 +205,7 @@ pub async fn verify(brokers: &impl Brokers, backup: BackupReport, depth: Depth) 
 
 /// Has `leader` read the uploaded copy of the records that it still has on disk.
 pub async fn read_local_copy(brokers: &impl Brokers, leader: i32, partition: &TierPartition) -> Result<StoredPage, String> {
-    let topic_id = partition.topic_id.ok_or("the leader runs an earlier release")?;
+    let topic_id = partition.topic_id.ok_or("the leader did not report the topic's ID")?;
     let position = StoredPosition { topic_id, partition: partition.partition, from: partition.local_start };
     let (mut next, mut stored) = (Some(Task::new(&partition.topic, position)), StoredPage::default());
     while let Some(task) = next {
@@ -242,8 +262,8 @@ async fn read_pages(brokers: &impl Brokers, broker: i32, tasks: &[Task<'_>], rea
     let error = match brokers.call(broker, &StorageRequest::VerifyStored { positions, reads_contents }).await {
         Ok(report) if report.stored.len() == tasks.len() => return Ok(report.stored),
         Ok(report) => report.refusal.unwrap_or_else(|| "the response is incomplete".to_owned()),
-        Err(error) if error.contains("_AUTHORIZATION_FAILED") => return Err(error),
-        Err(error) => error,
+        Err(error) if error.is_denied => return Err(error.message),
+        Err(error) => error.message,
     };
     Ok(vec![StoredPage { error: Some(format!("broker {broker}: {error}")), ..StoredPage::default() }; tasks.len()])
 }

@@ -25,6 +25,7 @@ use milena_engine::types::{Monotonic, TopicId};
 use milena_protocol::ErrorCode;
 pub(crate) use milena_protocol::enums::AclOperation as Operation;
 use milena_protocol::enums::AclResourceType;
+use milena_support::lock;
 
 use self::denials::Denials;
 use super::audit::moves;
@@ -172,7 +173,7 @@ impl Caller {
     }
 
     pub(super) fn lock_meters(&self) -> MutexGuard<'_, Meters> {
-        self.meters.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.meters)
     }
 
     /// Finds the quotas for the request that begins.

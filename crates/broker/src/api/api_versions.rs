@@ -17,16 +17,16 @@
 
 use milena_engine::metadata::{BrokerFeature, ConfigKind, Image, KRAFT_VERSION, SUPPORTED_FEATURES, advertised_features};
 use milena_protocol::api::{self as facts, ApiKey};
-use milena_protocol::kafka_4_4::api_versions_request::ApiVersionsRequest;
-use milena_protocol::kafka_4_4::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
-use milena_protocol::{Encoder, ErrorCode, kafka_4_4};
+use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
+use milena_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
+use milena_protocol::{Encoder, ErrorCode};
 
 use super::{HandleError, limits};
 use crate::api::context::{Context, ListenerKind};
 
 /// Answers in the version asked for, or in version 0 where that does not exist.
 pub(super) fn answer(context: &Context<'_>, body: &[u8], encoder: &mut Encoder) -> Result<(), HandleError> {
-    let (low, high) = kafka_4_4::accepts(ApiKey::ApiVersions);
+    let (low, high) = facts::info(ApiKey::ApiVersions).accepts;
     if !(low..=high).contains(&context.version) {
         unknown_version().encode(encoder, low)?;
         return Ok(());
@@ -96,7 +96,7 @@ fn everything(image: &Image, kraft_level: i16, version: i16, kind: ListenerKind)
 }
 
 fn entry(key: ApiKey) -> ApiVersion {
-    let (min_version, max_version) = (facts::info(key).advertises.0, kafka_4_4::accepts(key).1);
+    let (min_version, max_version) = facts::info(key).advertises;
     ApiVersion { api_key: key.code(), min_version, max_version, ..ApiVersion::default() }
 }
 

@@ -1,19 +1,10 @@
 //! Ids and addresses as Kafka's own code writes them: clients, tools and other members of a group see them.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 /// A uuid in its usual form.
 pub(super) fn hyphenated(uuid: [u8; 16]) -> String {
-    let mut text = String::with_capacity(36);
-    for (place, byte) in uuid.iter().enumerate() {
-        if matches!(place, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        // A String takes everything.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    uuid::Uuid::from_bytes(uuid).to_string()
 }
 
 /// An address as Java writes it, which is what tools show and other members of the group are told: `/127.0.0.1`; of IPv6 all eight

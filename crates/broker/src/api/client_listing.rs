@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use milena_admin::clients::BrokerClients;
-use milena_admin::rebalances::Rebalance;
 use milena_engine::types::TopicId;
 use milena_protocol::ErrorCode;
+use milena_reports::clients::BrokerClients;
+use milena_reports::rebalances::Rebalance;
 
 use super::access::{Operation, Resource};
 use super::context::Context;

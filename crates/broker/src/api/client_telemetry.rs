@@ -5,7 +5,7 @@
 //!
 //! Reading order: this file, `otlp` (what a push holds), `pushed` (what is kept of it, and shown).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_engine::metadata::{ConfigKind, Image};
@@ -14,6 +14,7 @@ use milena_engine::types::Offset;
 use milena_protocol::Uuid;
 use milena_protocol::batch::Codec;
 use milena_protocol::batch::compression::{DecompressError, decompress};
+use milena_support::lock;
 
 use crate::api::context::RequestInfo;
 use crate::observability::otlp;
@@ -104,7 +105,7 @@ impl Telemetry {
 
     /// Patterns are compiled once an image, not once a request.
     fn of_image(&self, image: &Image) -> Arc<Subscriptions> {
-        let mut present = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut present = lock(&self.subscriptions);
         if present.of != image.offset() {
             let of_clients = image.all_configs().filter(|(resource, _)| resource.kind == ConfigKind::ClientMetrics);
             let all = of_clients.map(|(_, settings)| Subscription::new(settings)).collect();
@@ -114,6 +115,6 @@ impl Telemetry {
     }
 
     fn clients(&self) -> MutexGuard<'_, Clients> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.clients)
     }
 }

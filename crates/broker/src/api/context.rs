@@ -33,9 +33,9 @@ use crate::replica::Replicas;
 /// Outside this crate, the public fields of [`Maintenance`], [`Replicas`] and [`NodeContext`] are reachable through `Deref`.
 #[derive(Debug)]
 pub struct Broker {
-    pub(crate) node: Arc<NodeContext>,
-    pub(crate) replicas: Arc<Replicas>,
-    pub(crate) maintenance: Arc<Maintenance>,
+    pub node: Arc<NodeContext>,
+    pub replicas: Arc<Replicas>,
+    pub maintenance: Arc<Maintenance>,
     pub loggers: Loggers,
     pub fetch_sessions: Mutex<FetchSessions>,
     pub telemetry: Telemetry,

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 
 use milena_engine::group::{DeleteGroup, GroupId, Reply, Request};
 use milena_engine::types::Waiter;
-use milena_protocol::kafka_4_4::delete_groups_request::DeleteGroupsRequest;
-use milena_protocol::kafka_4_4::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 
 use super::access::{Operation, Resource};
 use crate::api::context::Context;

@@ -158,7 +158,6 @@ impl From<DeleteTopicError> for Refused {
             DeleteTopicError::UnknownName { .. }
             | DeleteTopicError::UnknownId { .. }
             | DeleteTopicError::Disabled
-            | DeleteTopicError::Gate(_)
             | DeleteTopicError::Protected(_) => Self::Each(error.into()),
         }
     }

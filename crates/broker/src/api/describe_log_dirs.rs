@@ -35,7 +35,7 @@ type Asked<'a> = Option<BTreeMap<&'a str, BTreeSet<i32>>>;
 pub(super) async fn handle(context: &Context<'_>, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
     if let Some(body) = extensions::STORAGE.find(&request.unknown_tagged_fields) {
         let serve = async {
-            match body.starts_with(milena_admin::link::REQUEST_PREFIX) {
+            match body.starts_with(milena_reports::link::REQUEST_PREFIX) {
                 true => Box::pin(super::link_extension::command(context, body)).await,
                 false => Box::pin(super::storage_extension::handle(context, body)).await,
             }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::group::{GroupId, GroupShard, InstanceId};
 use milena_engine::transaction::{Identity, State};
@@ -13,6 +13,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::batch::BatchHeader;
 use milena_protocol::messages::produce_request::ProduceRequestView;
 use milena_support::Limiter;
+use milena_support::lock;
 
 use super::context::Context;
 use super::limits;
@@ -47,7 +48,7 @@ struct Successor {
 
 impl FencedClients {
     fn successors(&self) -> MutexGuard<'_, Successors> {
-        self.successors.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.successors)
     }
 
     /// The number of lines that were omitted before this one. `None` if it is omitted too.

@@ -42,7 +42,7 @@ mod route;
 mod tiered;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_engine::replica::fetch_session::{FetchSession, Reader, SessionEpoch, TopicKey, Want};
@@ -52,6 +52,7 @@ use milena_protocol::api::ApiKey;
 use milena_protocol::messages::fetch_request::FetchRequestView;
 use milena_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
 use milena_protocol::{DecodeError, ErrorCode};
+use milena_support::lock;
 
 pub(crate) use self::idle::IdlePartitions;
 use self::listing::{charge_list, list, list_activated, open_session, session_error};
@@ -404,7 +405,7 @@ fn replica_id(request: &FetchRequestView<'_>) -> i32 {
 pub(crate) fn abandon(broker: &Broker, mut pending: Box<PendingFetch>, by: Waiter) {
     unpark(&mut pending, by);
     if let Some(session) = pending.session.take() {
-        broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
+        lock(&broker.fetch_sessions).drop_session(session.id());
     }
 }
 

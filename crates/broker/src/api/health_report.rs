@@ -1,17 +1,17 @@
-//! Builds this node's contribution to the health model (`milena_admin::health`), for the `health` storage request and for `/ready`.
+//! Builds this node's contribution to the health model (`milena_reports::health`), for the `health` storage request and for `/ready`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use milena_admin::health::{
-    ClusterReport, ClusterView, CommitDelay, Contact, DiskReport, HealthOptions, HealthResponse, NodeReport, PartitionView, QuorumView,
-    Registration, TopicView, VoterProbe,
-};
 use milena_config::TopicConfig;
 use milena_config::settings::Settings;
 use milena_engine::metadata::{ConfigKind, ConfigResource, Image, ImpairedReplica, Topic, is_held_name};
 use milena_engine::types::BrokerId;
+use milena_reports::health::{
+    ClusterReport, ClusterView, CommitDelay, Contact, DiskReport, HealthOptions, HealthResponse, NodeReport, PartitionView, QuorumView,
+    Registration, TopicView, VoterProbe,
+};
 use milena_support::CollectByInsert;
 
 use crate::api::context::Broker;
@@ -97,9 +97,7 @@ fn node_report(broker: &Broker) -> NodeReport {
 
 fn commit_delay(replicas: &Replicas) -> Option<CommitDelay> {
     let culprit = replicas.replication.delays().culprit(replicas.node.monotonic())?;
-    let mut delay = CommitDelay::default();
-    delay.broker = culprit.replica.get();
-    delay.longest_wait_ms = millis(culprit.longest_wait);
+    let delay = CommitDelay { broker: culprit.replica.get(), longest_wait_ms: millis(culprit.longest_wait) };
     Some(delay)
 }
 
@@ -179,12 +177,12 @@ pub(crate) fn throttled(image: &Image) -> Vec<String> {
 }
 
 fn registration(image: &Image, id: BrokerId) -> Registration {
-    let mut registration = Registration::default();
-    registration.is_fenced = !image.is_live(id);
-    registration.in_maintenance = image.is_in_maintenance(id);
-    registration.leaves_isr = image.is_leaving_isr(id);
-    registration.rack = image.broker(id).and_then(|broker| broker.rack.clone());
-    registration
+    Registration {
+        is_fenced: !image.is_live(id),
+        in_maintenance: image.is_in_maintenance(id),
+        leaves_isr: image.is_leaving_isr(id),
+        rack: image.broker(id).and_then(|broker| broker.rack.clone()),
+    }
 }
 
 fn topic_view(image: &Image, topic: &Topic, settings: &Settings) -> TopicView {

@@ -1,4 +1,4 @@
-//! Milena's cluster link requests: an operator's in DescribeLogDirs (`milena_admin::link`), and a driver's in OffsetForLeaderEpoch
+//! Milena's cluster link requests: an operator's in DescribeLogDirs (`milena_reports::link`), and a driver's in OffsetForLeaderEpoch
 //! (`link/nodes`).
 
 use std::collections::BTreeMap;
@@ -7,8 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::link::origin::Origin;
-use milena_admin::link::{LinkRequest, REQUEST_BYTES_MAX};
 use milena_engine::group::share::{ShareOperation, Topics};
 use milena_engine::group::{
     CommitError, CommitOffsets, CommitPartition, DeleteGroup, DeleteOffsets, GroupId, GroupShard, Reply, Request, Stability, TopicName,
@@ -19,6 +17,8 @@ use milena_engine::metadata::links::LinkState;
 use milena_engine::transaction::{self, Identity, Outcome, Protocol};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::ErrorCode;
+use milena_reports::link::origin::Origin;
+use milena_reports::link::{LinkRequest, REQUEST_BYTES_MAX};
 
 use super::access::{Operation, Resource};
 use super::context::{Broker, Caller, Context, Facts, RequestInfo};

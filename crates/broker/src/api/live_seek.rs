@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use milena_admin::live_seek::wire::{self, Action, Member, Obstacle, Partition, Replacement, SeekRequest};
 use milena_engine::group::{
     CommitPartition, GroupId, Reply, Request, Seek, SeekAction, SeekError, SeekPartition, SeekStatus, TopicName, TriggeringMember,
 };
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex};
 use milena_protocol::ErrorCode;
+use milena_reports::live_seek::{self as wire, Action, Member, Obstacle, Partition, Replacement, SeekRequest};
 
 use super::access::{Operation, Resource};
 use super::context::Context;

@@ -25,12 +25,12 @@ mod audit;
 mod broker_heartbeat;
 mod broker_registration;
 mod client_listing;
-pub(crate) mod client_telemetry;
+pub mod client_telemetry;
 mod config_forwarding;
 mod configs;
 mod consumer_group_describe;
 mod consumer_group_heartbeat;
-pub(crate) mod context;
+pub mod context;
 mod create_acls;
 mod create_delegation_token;
 mod create_partitions;
@@ -96,7 +96,6 @@ pub(crate) mod quotas;
 mod read_share_group_state;
 mod read_share_group_state_summary;
 pub(crate) mod refused_batches;
-mod released;
 mod remove_raft_voter;
 mod removed_records;
 mod renew_delegation_token;
@@ -129,10 +128,6 @@ use std::pin::{Pin, pin};
 
 use milena_protocol::api::ApiKey;
 use milena_protocol::enums::{AclOperation, AclResourceType};
-use milena_protocol::kafka_4_4::delete_groups_request::DeleteGroupsRequest;
-use milena_protocol::kafka_4_4::streams_group_describe_request::StreamsGroupDescribeRequest;
-use milena_protocol::kafka_4_4::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use milena_protocol::kafka_4_4::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use milena_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
 use milena_protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
@@ -154,6 +149,7 @@ use milena_protocol::messages::create_delegation_token_request::CreateDelegation
 use milena_protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use milena_protocol::messages::create_topics_request::CreateTopicsRequest;
 use milena_protocol::messages::delete_acls_request::DeleteAclsRequest;
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use milena_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
 use milena_protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
@@ -204,7 +200,10 @@ use milena_protocol::messages::share_acknowledge_request::ShareAcknowledgeReques
 use milena_protocol::messages::share_fetch_request::ShareFetchRequest;
 use milena_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use milena_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use milena_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use milena_protocol::messages::sync_group_request::SyncGroupRequest;
+use milena_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use milena_protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
@@ -213,7 +212,6 @@ use milena_protocol::{DecodeError, EncodeError, Encoder};
 
 use self::access::Resource;
 use self::denied::Denied;
-pub use self::released::{Handler, Row};
 use crate::api::context::{Context, ListenerKind};
 
 /// Why a request has no reply; its connection ends.
@@ -232,7 +230,6 @@ pub(crate) type Serve = for<'a> fn(&'a Context<'a>, &'a [u8], &'a mut Encoder) -
 
 /// What a principal needs in order to use an API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Permission {
     /// No ACL.
     Open,

@@ -13,7 +13,7 @@ mod buckets;
 
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -21,6 +21,7 @@ use milena_config::broker_config::QuotaConfig;
 use milena_engine::quota::{self, Bucket, QuotaKind};
 use milena_engine::types::Monotonic;
 use milena_protocol::ErrorCode;
+use milena_support::lock;
 
 use self::buckets::{Buckets, Owner};
 use super::access::{Operation, Resource};
@@ -87,7 +88,7 @@ struct Meter {
 impl Meter {
     fn with<T>(&self, node: &NodeContext, use_bucket: impl FnOnce(&mut Bucket, Monotonic) -> T) -> T {
         let now = node.monotonic();
-        let mut bucket = self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut bucket = lock(&self.bucket);
         bucket.set_rate(now, self.per_second);
         use_bucket(&mut bucket, now)
     }

@@ -1,4 +1,4 @@
-//! Lists and reads the records below a topic's log start that this broker can still reach (`milena_admin::removed`).
+//! Lists and reads the records below a topic's log start that this broker can still reach (`milena_reports::removed`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_admin::removed::{HeldRecords, Page, Piece, Place};
 use milena_engine::journal::Key;
 use milena_engine::log::FileKind;
 use milena_engine::log::removals::Recoverable;
@@ -14,6 +13,7 @@ use milena_engine::tier::{Manifest, SegmentId, TierSegment};
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::{ErrorCode, batch};
+use milena_reports::removed::{HeldRecords, Page, Piece, Place};
 
 use super::access::{Operation, Resource};
 use super::context::Context;

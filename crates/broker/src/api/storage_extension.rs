@@ -1,4 +1,4 @@
-//! Milena's storage requests, which arrive in a tagged field of DescribeLogDirs (`milena_admin::storage`).
+//! Milena's storage requests, which arrive in a tagged field of DescribeLogDirs (`milena_reports::storage`).
 //!
 //! DescribeLogDirs itself needs Describe on the cluster. The requests that change something need Alter as well.
 
@@ -7,13 +7,13 @@ mod strays;
 
 use std::sync::Arc;
 
-use milena_admin::storage::{
-    DirectoryReport, OverriddenOption, ReplicaReport, StorageReport, StorageRequest, UnconfirmedStart, UndecidedTransaction,
-};
 use milena_engine::log::reserve::Pressure;
 use milena_engine::metadata::{RestoreTopic, check_topic_name};
 use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
+use milena_reports::storage::{
+    DirectoryReport, OverriddenOption, ReplicaReport, StorageReport, StorageRequest, UnconfirmedStart, UndecidedTransaction,
+};
 
 use super::access::{Operation, Resource};
 use crate::api::context::{Broker, Context};
@@ -59,11 +59,7 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8>
             tracing::warn!(topic = name, principal = %context.principal(), "restore_requested");
             Box::pin(strays::restore(replicas, RestoreTopic { name, topic_id, partitions })).await
         }
-        StorageRequest::DescribeTier => {
-            let mut report = StorageReport::default();
-            report.tier = replicas.tier_report(true);
-            report
-        }
+        StorageRequest::DescribeTier => StorageReport { tier: replicas.tier_report(true), ..StorageReport::default() },
         request => Box::pin(store::handle(context, request)).await?,
     };
     Ok(serde_json::to_vec(&report).expect("the report has only string keys"))
@@ -77,7 +73,6 @@ pub(super) fn is_read_only(request: &StorageRequest) -> bool {
             | StorageRequest::PreviewLoss { .. }
             | StorageRequest::DescribeStrays { .. }
             | StorageRequest::DescribeTier
-            | StorageRequest::RestoreBackup { execute: false, .. }
             | StorageRequest::DescribeBackup { .. }
             | StorageRequest::VerifyStored { reads_contents: false, .. }
     )
@@ -169,8 +164,7 @@ fn replica_report(partition: &Partition) -> ReplicaReport {
 
 fn directory_report(replicas: &Replicas, path: &std::path::Path) -> DirectoryReport {
     replicas.check_space(path);
-    let mut report = DirectoryReport::default();
-    report.path = replicas.node.os.disk.absolute(path).display().to_string();
+    let mut report = DirectoryReport { path: replicas.node.os.disk.absolute(path).display().to_string(), ..DirectoryReport::default() };
     (report.is_full, report.reserve_bytes) = (replicas.space.pressure(path) > Pressure::None, replicas.space.reserve_bytes(path));
     report.held_record_bytes = crate::maintenance::held_segments::measure(replicas, path).unwrap_or_default();
     report.shortage = replicas.space.shortage(path).map(str::to_owned);

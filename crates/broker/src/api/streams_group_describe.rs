@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_engine::group::streams::{DescribedMember, Description, InternalTopic, Subtopology, TaskId, Tasks, by_subtopology};
 use milena_engine::group::{GroupId, TopicName};
 use milena_protocol::ErrorCode;
-use milena_protocol::kafka_4_4::streams_group_describe_request::StreamsGroupDescribeRequest;
-use milena_protocol::kafka_4_4::streams_group_describe_response::{self as response, DescribedGroup, StreamsGroupDescribeResponse};
+use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use milena_protocol::messages::streams_group_describe_response::{self as response, DescribedGroup, StreamsGroupDescribeResponse};
 
 use super::access::{Operation, Resource};
 use super::operations;

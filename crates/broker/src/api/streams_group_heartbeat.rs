@@ -28,8 +28,8 @@ use milena_engine::metadata::{ConfigSetting, CreateTopic};
 use milena_engine::types::{TopicId, Waiter};
 use milena_protocol::ErrorCode;
 use milena_protocol::enums::StreamsStatus;
-use milena_protocol::kafka_4_4::streams_group_heartbeat_request::{self as request, StreamsGroupHeartbeatRequest};
-use milena_protocol::kafka_4_4::streams_group_heartbeat_response::{self as response, StreamsGroupHeartbeatResponse};
+use milena_protocol::messages::streams_group_heartbeat_request::{self as request, StreamsGroupHeartbeatRequest};
+use milena_protocol::messages::streams_group_heartbeat_response::{self as response, StreamsGroupHeartbeatResponse};
 use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};

@@ -1,15 +1,15 @@
-//! Milena's requests in a tagged field of CreateTopics (`milena_admin::extension`): held topics and records, clients, rebalances, live
+//! Milena's requests in a tagged field of CreateTopics (`milena_reports::extension`): held topics and records, clients, rebalances, live
 //! seeks, and the audit events of other services.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use milena_admin::audit::{Activity, Change, Resource as Audited, Step, Submission};
-use milena_admin::deleted::{DeletedTopic, DeletedTopics};
-use milena_admin::extension::{REQUEST_BYTES_MAX, Request, Response};
 use milena_engine::metadata::{AUDIT_TOPIC, HeldChange, HeldError, Topic};
 use milena_engine::types::TopicId;
 use milena_protocol::{ErrorCode, Uuid};
+use milena_reports::audit::{Activity, Change, Resource as Audited, Step, Submission};
+use milena_reports::deleted::{DeletedTopic, DeletedTopics};
+use milena_reports::extension::{REQUEST_BYTES_MAX, Request, Response};
 use milena_support::CollectByInsert;
 use serde_json::json;
 
@@ -199,7 +199,6 @@ async fn submit(context: &Context<'_>, submission: Submission) -> Result<Respons
         }
         Step::Denied { operation, kind, name } => Happening::Denial { operation, kind, name },
         Step::LoginFailed { reason } => Happening::LoginFailed { reason },
-        _ => return Err(Refusal::of(ErrorCode::InvalidRequest)),
     };
     context.broker.audit.note(node, || Sample { actor, happening });
     Ok(Response::Done)

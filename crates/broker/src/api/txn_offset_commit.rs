@@ -20,8 +20,8 @@ use milena_engine::log::transactions::Verification;
 use milena_engine::transaction::{Identity, Partitions, Protocol};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
 use milena_protocol::ErrorCode;
-use milena_protocol::kafka_4_4::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
-use milena_protocol::kafka_4_4::txn_offset_commit_response::{
+use milena_protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
+use milena_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 

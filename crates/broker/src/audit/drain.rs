@@ -3,7 +3,7 @@
 //! Each event is written once. The controller forgets events only after the topic has committed them. A new leader reads the key of its
 //! last record and then catches up with the metadata, so the outbox either has that event or only later ones.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_engine::metadata::{AUDIT_TOPIC, AuditStep};
@@ -11,6 +11,7 @@ use milena_engine::replica::view::Isolation;
 use milena_engine::types::{Offset, PartitionIndex};
 use milena_protocol::ErrorCode;
 use milena_protocol::batch::{self, BatchBuilder, BatchOptions};
+use milena_support::lock;
 
 use super::{Audit, commit};
 use crate::cluster::NodeContext;
@@ -68,7 +69,7 @@ pub(crate) async fn run(audit: &Audit, replicas: &Replicas) {
 }
 
 fn note_first(audit: &Audit, node: &NodeContext, first: Option<u64>) {
-    let mut waiting = audit.first_waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut waiting = lock(&audit.first_waiting);
     if waiting.map(|(sequence, _)| sequence) != first {
         *waiting = first.map(|sequence| (sequence, node.monotonic()));
     }

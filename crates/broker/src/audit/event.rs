@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use milena_admin::audit::{Activity, Change, Outcome, Resource};
 use milena_engine::types::Timestamp;
+use milena_reports::audit::{Activity, Change, Outcome, Resource};
 use serde_json::{Value, json};
 
 use super::sampler::{Counted, Happening, Kind, Subject};

@@ -9,14 +9,15 @@ pub(crate) mod drain;
 pub(crate) mod event;
 pub(crate) mod sampler;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_admin::audit::Change;
 use milena_config::broker::AUDIT_ENABLE;
 use milena_engine::metadata::{AuditError, AuditRequest, AuditStep};
 use milena_engine::types::Monotonic;
 use milena_protocol::ErrorCode;
+use milena_reports::audit::Change;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use self::event::{Actor, Stamp};
@@ -88,7 +89,7 @@ async fn commit(node: &NodeContext, token: [u8; 16], step: AuditStep) -> Result<
 
 impl Audit {
     fn sampler(&self) -> MutexGuard<'_, Sampler> {
-        self.sampler.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.sampler)
     }
 
     /// Records a login or a denial, if the audit log is on. It never waits.
@@ -121,7 +122,7 @@ impl Audit {
 
     /// Whether the outbox has made no progress for [`STALL`]. Only brokers know.
     pub(crate) fn is_stalled(&self, node: &NodeContext) -> bool {
-        let first = *self.first_waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let first = *lock(&self.first_waiting);
         first.is_some_and(|(_, since)| node.monotonic() - since >= STALL)
     }
 }

@@ -4,11 +4,12 @@
 //! image has caught up with the log that it started with, it uses that log, including entries that may be uncommitted.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use milena_config::BrokerConfig;
 use milena_engine::metadata::Image;
 use milena_os::Os;
+use milena_support::lock;
 
 use crate::controller::store::{StoreError, stored_image};
 use crate::runtime::image::Published;
@@ -44,7 +45,7 @@ impl Credentials {
 
     pub(crate) fn image(&self) -> Arc<Image> {
         let image = self.published.image();
-        let mut at_startup = self.at_startup.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut at_startup = lock(&self.at_startup);
         // Entries at the end of the stored log may have been replaced by fewer of a later epoch.
         at_startup.take_if(|stored| {
             image.features().next().is_some() && (image.offset() >= stored.offset() || image.leader_epoch() > stored.leader_epoch())

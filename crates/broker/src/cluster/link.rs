@@ -1,11 +1,12 @@
 //! Requests to an active controller on another node. Each call has a connection to itself, so a slow request delays no heartbeat.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use milena_client::wire::Request;
 use milena_engine::types::{BrokerId, Monotonic};
 use milena_os::Os;
+use milena_support::lock;
 
 use crate::controller::{ActiveController, Controller, ControllerError};
 use crate::runtime::peer::{Address, Peer, PeerError};
@@ -115,7 +116,7 @@ impl Link {
 
     fn take_peer(&self, controller: &ActiveController, relay: Option<&Address>) -> Option<Peer> {
         let now = self.now();
-        let all = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
+        let all = std::mem::take(&mut *lock(&self.idle));
         // Closes the others outside the lock.
         let has_route = |peer: &Peer| Some(peer.address()).filter(|_| peer.is_relay()) == relay;
         let mut usable: Vec<Idle> = all
@@ -123,7 +124,7 @@ impl Link {
             .filter(|idle| idle.controller == *controller && has_route(&idle.peer) && now - idle.since < IDLE_TIME_MAX)
             .collect();
         let reused = usable.pop().map(|idle| idle.peer);
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).append(&mut usable);
+        lock(&self.idle).append(&mut usable);
         let relayed = || Some(self.controller.peer(None, relay?.clone()).relaying());
         let direct = || Some(self.controller.peer(Some(controller.node), controller.address.clone()?));
         reused.or_else(relayed).or_else(direct)
@@ -131,7 +132,7 @@ impl Link {
 
     fn keep_peer(&self, controller: &ActiveController, peer: Peer) {
         let kept = Idle { peer, controller: controller.clone(), since: self.now() };
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = lock(&self.idle);
         if idle.len() < IDLE_MAX {
             idle.push(kept);
         }

@@ -4,10 +4,9 @@
 //! operator has removed it, and the broker stops.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
-use milena_admin::health::BrokenLink;
 use milena_config::broker::{BROKER_SESSION_TIMEOUT_MS, CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS, CONTROLLER_QUORUM_FETCH_TIMEOUT_MS};
 use milena_engine::metadata::{
     BrokerEpochError, BrokerStatus, DirectoryId, Heartbeat, Image, ImpairedReplica, LoadReport, LogPosition, RegisterBroker,
@@ -15,7 +14,9 @@ use milena_engine::metadata::{
 };
 use milena_engine::types::{BrokerId, Monotonic, Offset};
 use milena_protocol::ErrorCode;
+use milena_reports::health::BrokenLink;
 use milena_support::Backoff;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use crate::cluster::Cluster;
@@ -65,7 +66,7 @@ impl Default for Standing {
 impl Standing {
     /// Adds `directories` to every heartbeat from now on, and returns once the controller has acknowledged one.
     pub(super) async fn report_offline(&self, directories: &[DirectoryId]) {
-        self.offline_directories.lock().unwrap_or_else(PoisonError::into_inner).extend(directories);
+        lock(&self.offline_directories).extend(directories);
         self.changed.notify_one();
         // The sender is a field of `self`, so the channel stays open.
         let _ = self.acknowledged.subscribe().wait_for(|known| directories.iter().all(|id| known.contains(id))).await;
@@ -157,7 +158,7 @@ impl Cluster {
 
     /// Sets the state that heartbeats ask for, and sends one at once.
     pub(crate) fn want(&self, wanted: WantedState) {
-        *self.standing.wanted.lock().unwrap_or_else(PoisonError::into_inner) = wanted;
+        *lock(&self.standing.wanted) = wanted;
         self.heartbeat_now();
     }
 
@@ -168,7 +169,7 @@ impl Cluster {
     /// Replaces the suspicions in the heartbeats. While there are any, each call sends a heartbeat, so that the controller checks them again.
     pub(crate) fn report_suspicions(&self, suspicions: Vec<Suspicion>) {
         let is_urgent = !suspicions.is_empty();
-        *self.standing.suspicions.lock().unwrap_or_else(PoisonError::into_inner) = suspicions;
+        *lock(&self.standing.suspicions) = suspicions;
         if is_urgent {
             self.heartbeat_now();
         }
@@ -177,10 +178,10 @@ impl Cluster {
     /// Replaces the broken links in the heartbeats, and sends one at once if other brokers are affected than before.
     pub(crate) fn report_cuts(&self, cuts: Vec<(BrokenLink, i64)>) {
         let before = self.cut_brokers();
-        *self.standing.cuts.lock().unwrap_or_else(PoisonError::into_inner) = cuts;
+        *lock(&self.standing.cuts) = cuts;
         let after = self.cut_brokers();
         let now = Monotonic(self.os.clock.monotonic());
-        let mut cut_since = self.standing.cut_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cut_since = lock(&self.standing.cut_since);
         *cut_since = after.iter().map(|(broker, _)| (*broker, cut_since.get(broker).copied().unwrap_or(now))).collect();
         if after != before {
             self.heartbeat_now();
@@ -190,7 +191,7 @@ impl Cluster {
     /// Whether this node has been cut from `broker` for longer than the election of a controller and the failover of a broker take.
     /// The cluster then keeps that broker, so others can probably reach it.
     pub(crate) fn is_lastingly_cut_from(&self, broker: BrokerId) -> bool {
-        let Some(since) = self.standing.cut_since.lock().unwrap_or_else(PoisonError::into_inner).get(&broker).copied() else {
+        let Some(since) = lock(&self.standing.cut_since).get(&broker).copied() else {
             return false;
         };
         let steps = [CONTROLLER_QUORUM_FETCH_TIMEOUT_MS, CONTROLLER_QUORUM_ELECTION_TIMEOUT_MS, BROKER_SESSION_TIMEOUT_MS];
@@ -199,13 +200,7 @@ impl Cluster {
     }
 
     pub(crate) fn cut_brokers(&self) -> Vec<(BrokerId, i64)> {
-        self.standing
-            .cuts
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .map(|(link, epoch)| (BrokerId(link.node), *epoch))
-            .collect()
+        lock(&self.standing.cuts).iter().map(|(link, epoch)| (BrokerId(link.node), *epoch)).collect()
     }
 
     /// The links that this node has found to be broken in the course of its work.
@@ -216,12 +211,12 @@ impl Cluster {
             link.address = active.address.map(|address| address.to_string()).unwrap_or_default();
             link
         });
-        self.standing.cuts.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|(link, _)| link.clone()).chain(relayed).collect()
+        lock(&self.standing.cuts).iter().map(|(link, _)| link.clone()).chain(relayed).collect()
     }
 
     /// Adds `load` to the next heartbeat.
     pub(crate) fn report_load(&self, load: LoadReport) {
-        *self.standing.load.lock().unwrap_or_else(PoisonError::into_inner) = Some(load);
+        *lock(&self.standing.load) = Some(load);
     }
 
     /// Sends heartbeats for the registration with `epoch`, and returns when that is lost.
@@ -266,10 +261,10 @@ impl Cluster {
         broker_epoch: i64,
         report: impl Fn() -> (Vec<LogPosition>, Vec<ImpairedReplica>),
     ) -> (Heartbeat, Observations) {
-        let wanted = *self.standing.wanted.lock().unwrap_or_else(PoisonError::into_inner);
+        let wanted = *lock(&self.standing.wanted);
         // After reading `wanted`, so that a request to be unfenced comes with the damage of every opened partition.
         let (positions, impaired) = report();
-        let offline = self.standing.offline_directories.lock().unwrap_or_else(PoisonError::into_inner);
+        let offline = lock(&self.standing.offline_directories);
         let offline_directories = offline.iter().copied().collect();
         let image = self.image();
         let is_cordoned = image.broker_levels(&self.config.settings, Some(self.node)).cordons_everything();
@@ -283,8 +278,8 @@ impl Cluster {
             cordoned_directories,
             positions,
         };
-        let suspicions = self.standing.suspicions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let load = self.standing.load.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let suspicions = lock(&self.standing.suspicions).clone();
+        let load = lock(&self.standing.load).take();
         (ask, Observations { impaired, suspicions, cuts: self.cut_brokers(), load })
     }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::health::{BrokenLink, FailedLookup};
 use milena_engine::metadata::{Broker, Endpoint, Image};
 use milena_engine::types::BrokerId;
+use milena_reports::health::{BrokenLink, FailedLookup};
 use tokio::sync::Notify;
 
 use super::link::Location;

@@ -190,6 +190,10 @@ impl<'a> Term<'a> {
             let levels = features.into_iter().map(|(name, level)| Record::FeatureLevel { name, level });
             self.propose(levels.chain(credentials).chain([founding_record()]).collect(), None).await?;
         }
+        let migration = self.metadata.image().migration_records();
+        if !migration.is_empty() {
+            self.propose(migration, None).await?;
+        }
         if let Some(key) = decoy_key::record(&quorum.origin.os, self.metadata.image(), &[]) {
             self.propose(vec![key], None).await?;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::Uuid;
 
-use super::network::{CallError, Link};
+use super::network::Link;
 use super::quorum::{Quorum, QuorumStopped, stopped};
 use super::report::VoterReport;
 use super::rpc::{Request, Response};
@@ -33,8 +33,6 @@ pub(super) async fn check_before_move(quorum: &Quorum) -> Result<(), QuorumStopp
             let incarnation = serde_json::from_slice::<VoterReport>(&json).ok().and_then(|report| report.node.incarnation);
             incarnation != Some(quorum.incarnation().to_string())
         }
-        // An older release, which this process is not.
-        Err(CallError::Refused(_)) => true,
         Ok(_) | Err(_) => false,
     };
     if is_other_process { Err(already_running(quorum, link.address())) } else { Ok(()) }

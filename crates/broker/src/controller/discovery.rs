@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use futures_util::future::join_all;
+use milena_support::lock;
 
 use super::network::Link;
 use super::quorum::{Quorum, QuorumStopped};
@@ -27,7 +28,7 @@ impl Discovered {
     }
 
     fn entries(&self) -> MutexGuard<'_, BTreeMap<u64, (Voter, Address)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

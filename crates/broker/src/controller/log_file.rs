@@ -10,7 +10,7 @@
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_engine::log::FileKind;
 use milena_engine::log::checkpoint::{Offsets, RECOVERY_POINTS, offsets_text, parse_offsets};
@@ -18,6 +18,7 @@ use milena_engine::log::scan::{Scanned, Scanner};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex};
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::batch::RawBatch;
+use milena_support::lock;
 
 use super::types::{epoch_of, offset_of};
 use crate::log::scanning::read_past_bad_sectors;
@@ -396,7 +397,7 @@ impl LogReader {
     }
 
     fn segments(&self) -> MutexGuard<'_, Vec<Segment>> {
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.segments)
     }
 }
 

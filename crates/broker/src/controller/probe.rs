@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::health::{BrokenLink, Contact, FailedLookup, QuorumView, VoterProbe};
 use milena_engine::types::BrokerId;
+use milena_reports::health::{BrokenLink, Contact, FailedLookup, QuorumView, VoterProbe};
 
 use super::active::is_confirmed;
 use super::network::{CallError, Link};
@@ -28,10 +28,8 @@ type QuorumState = (QuorumView, BTreeMap<i32, VoterProbe>);
 #[derive(Default)]
 pub(super) struct Outcome {
     pub(super) contact: Contact,
-    /// `None` for an older release.
+    /// `None` unless the voter has responded.
     pub(super) report: Option<VoterReport>,
-    /// From the Status response, which older releases send too.
-    is_leader: bool,
 }
 
 impl From<Contact> for Outcome {
@@ -111,7 +109,7 @@ impl Controller {
 
     fn own_outcome(&self) -> Outcome {
         let contact = if self.quorum.is_voter() { Contact::Reached } else { Contact::Replaced };
-        Outcome { contact, report: Some(self.voter_report()), is_leader: false }
+        Outcome { contact, report: Some(self.voter_report()) }
     }
 
     pub(super) async fn probe(&self, id: BrokerId, address: &Address) -> Outcome {
@@ -139,22 +137,21 @@ impl Controller {
         };
         let report = match report {
             Ok(Response::Report(json)) => serde_json::from_slice(&json).ok(),
-            Err(error @ CallError::Peer(_)) => return unreachable(error),
-            Ok(_) | Err(_) => None,
+            Ok(_) => None,
+            Err(error) => return unreachable(error),
+        };
+        let Some(report) = report else {
+            return unreachable(CallError::Unexpected);
         };
         let membership = self.quorum.membership();
         let is_same = membership.membership().get_node(&status.node).is_some_and(|voter| voter.identity.token == status.identity.token);
-        Outcome { contact: if is_same { Contact::Reached } else { Contact::Replaced }, report, is_leader: status.is_leader }
+        Outcome { contact: if is_same { Contact::Reached } else { Contact::Replaced }, report: Some(report) }
     }
 
     fn combine(&self, outcomes: Vec<(BrokerId, Option<Address>, Outcome)>) -> QuorumState {
-        let known_epoch = self.quorum.active.borrow().as_ref().map_or(-1, |active| active.epoch);
         let (mut quorum, mut progress, mut voters) = (QuorumView::default(), BTreeMap::new(), BTreeMap::new());
-        for (id, address, Outcome { contact, mut report, is_leader }) in outcomes {
-            let claim = match &mut report {
-                Some(report) => report.leadership.take().map(|leadership| (leadership.epoch, leadership.voters)),
-                None => is_leader.then(|| (known_epoch, BTreeMap::new())),
-            };
+        for (id, address, Outcome { contact, mut report }) in outcomes {
+            let claim = report.as_mut().and_then(|report| report.leadership.take()).map(|it| (it.epoch, it.voters));
             // A deposed leader may not know it yet.
             if let Some(claim) =
                 claim.filter(|(epoch, _)| contact == Contact::Reached && (quorum.leader.is_none() || *epoch > quorum.epoch))

@@ -1,9 +1,10 @@
 //! Publishes applied images to the rest of the broker. Subscribers may block on a data disk, so this is separate from Raft's apply.
 
 use std::convert::Infallible;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use milena_engine::metadata::{Delta, Image};
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use crate::runtime::image::Published;
@@ -19,13 +20,13 @@ pub(super) struct Mailbox {
 impl Mailbox {
     /// `delta` is relative to the image that was put before.
     pub(super) fn put(&self, image: Image, delta: Option<Delta>) {
-        let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = lock(&self.next);
         *next = Some((image, delta.filter(|_| next.is_none())));
         self.filled.notify_one();
     }
 
     fn publish_pending(&self, published: &Published) {
-        let Some((image, delta)) = self.next.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+        let Some((image, delta)) = lock(&self.next).take() else { return };
         let delta = delta.unwrap_or_else(|| Delta::between(&published.image(), &image));
         published.publish(image, &delta);
     }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use milena_config::BrokerConfig;
@@ -17,6 +17,7 @@ use milena_config::broker_config::RaftConfig;
 use milena_config::listener::HostPort;
 use milena_engine::planted::Planted;
 use milena_protocol::Uuid;
+use milena_support::lock;
 use milena_support::{Backoff, Limiter};
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
@@ -188,7 +189,7 @@ impl Quorum {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) fn fetch_timeout(&self) -> Duration {

@@ -5,12 +5,13 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use milena_protocol::Encoder;
+use milena_support::lock;
 use openraft::ServerState;
 use tokio::sync::Notify;
 
@@ -136,7 +137,7 @@ pub(super) async fn forward(quorum: &Quorum, frame: &[u8], timeout: Duration) ->
     let is_direct = active.node == broker_id(quorum.node()) || relays.route.borrow().is_none();
     let address = active.address.filter(|_| is_direct && frame.len() >= 8 && unwrap_for_relay(frame).is_none())?;
     let reused = {
-        let mut idle = relays.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = lock(&relays.idle);
         idle.retain(|peer| *peer.address() == address);
         idle.pop()
     };
@@ -147,7 +148,7 @@ pub(super) async fn forward(quorum: &Quorum, frame: &[u8], timeout: Duration) ->
         io::Result::Ok(())
     };
     let response = peer.call_encoded(encode, timeout.min(TIMEOUT_MAX)).await.ok();
-    let mut idle = relays.idle.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut idle = lock(&relays.idle);
     match &response {
         Some(_) if idle.len() < IDLE_MAX => idle.push(peer),
         Some(_) => {}

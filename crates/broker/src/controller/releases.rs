@@ -1,9 +1,9 @@
 //! Finds out which gated features the other voters have (`engine/metadata/gates`).
 
 use futures_util::future::join_all;
-use milena_admin::health::Contact;
-use milena_engine::metadata::{BrokerFeature, Request, VoterFeatures, features_of_release};
+use milena_engine::metadata::{BrokerFeature, Request, VoterFeatures};
 use milena_engine::types::BrokerId;
+use milena_reports::health::Contact;
 
 use super::Controller;
 use super::types::broker_id;
@@ -16,9 +16,7 @@ impl Controller {
         if self.quorum.active_term().is_none() || self.is_sole_member() {
             return VoterFeatures::new();
         }
-        let image = self.quorum.applied.borrow().image.clone();
-        let settings = &self.quorum.config.settings;
-        if !image.may_open_gate(request) && !image.may_open_undelete(request, settings) && !image.may_open_majority(request, settings) {
+        if !self.quorum.applied.borrow().image.may_open_gate(request) {
             return VoterFeatures::new();
         }
         let others = self.voters().into_iter().filter(|(id, _)| *id != broker_id(self.quorum.node()));
@@ -57,11 +55,7 @@ impl Controller {
         if !matches!(outcome.contact, Contact::Reached | Contact::Replaced) {
             return None;
         }
-        let report = outcome.report.unwrap_or_default();
-        if report.features.is_empty() {
-            // Of the releases that do not list their features, only 0.3.0 tests its links.
-            return Some(features_of_release(report.node.has_tested_links.then_some("0.3.0")));
-        }
+        let report = outcome.report?;
         Some(report.features.into_iter().map(|(name, (lowest, highest))| BrokerFeature { name, lowest, highest }).collect())
     }
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use milena_admin::health::{DiskReport, NodeReport};
 use milena_config::broker::AUDIT_ENABLE;
 use milena_engine::metadata::advertised_features;
 use milena_engine::types::BrokerId;
+use milena_reports::health::{DiskReport, NodeReport};
 use serde::{Deserialize, Serialize};
 
 use super::Controller;

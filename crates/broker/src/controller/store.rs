@@ -20,7 +20,7 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use futures_core::Stream;
@@ -30,6 +30,7 @@ use milena_os::Os;
 use milena_os::thread::Worker;
 use milena_protocol::batch::RawBatch;
 use milena_support::CollectByInsert;
+use milena_support::lock;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{EntryPayload, RaftLogReader};
 
@@ -360,15 +361,15 @@ impl State {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn file(&self) -> MutexGuard<'_, LogFile> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.file)
     }
 
     fn promise(&self) -> MutexGuard<'_, Promise> {
-        self.promise.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.promise)
     }
 
     fn set_promise(&self, last: Option<LogId>) -> io::Result<()> {

@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_client::wire::Request;
 use milena_engine::transaction::Partitions;
 use milena_engine::types::BrokerId;
+use milena_support::lock;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::cluster::NodeContext;
@@ -77,7 +78,7 @@ impl<C: Call> Default for Batcher<C> {
 impl<C: Call> Batcher<C> {
     /// Makes one attempt. `None` means that there is no response, and the outcome is unknown.
     pub(super) async fn call(&self, node: &NodeContext, to: BrokerId, call: C) -> Option<C::Result> {
-        let lane = Arc::clone(self.lanes.lock().unwrap_or_else(PoisonError::into_inner).entry(to).or_insert_with(Lane::new));
+        let lane = Arc::clone(lock(&self.lanes).entry(to).or_insert_with(Lane::new));
         let (sender, mut result) = oneshot::channel();
         let ticket = {
             let mut state = lane.lock();
@@ -138,7 +139,7 @@ impl<C: Call> Lane<C> {
     }
 
     fn lock(&self) -> MutexGuard<'_, LaneState<C>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

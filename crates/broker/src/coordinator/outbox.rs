@@ -1,8 +1,9 @@
 //! Hands the committed effects of shards to the task that performs them.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use milena_engine::types::{LeaderEpoch, PartitionIndex};
+use milena_support::lock;
 
 use super::machine::Machine;
 use crate::runtime::waiters::Signal;
@@ -31,14 +32,14 @@ impl<M: Machine> Default for Outbox<M> {
 
 impl<M: Machine> Outbox<M> {
     pub(super) fn push(&self, committed: Committed<M::Effect>) {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).push(committed);
+        lock(&self.queue).push(committed);
         self.filled.raise();
     }
 
     /// Waits for a push, and takes everything queued. Cancel-safe.
     pub(super) async fn take(&self) -> Vec<Committed<M::Effect>> {
         self.filled.raised().await;
-        std::mem::take(&mut *self.queue.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.queue))
     }
 }
 

@@ -9,7 +9,7 @@ mod offsets_in_transactions;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{self, Poll};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use milena_os::clock::Clock;
 use milena_protocol::Encoder;
 use milena_protocol::batch::validate::Checked;
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions};
+use milena_support::lock;
 use tokio::sync::{Notify, oneshot};
 
 use super::machine::Machine;
@@ -243,7 +244,7 @@ impl<M: Machine> Shard<M> {
 
     /// Queues a request that has no reply. The shard's task decides it once the machine is active.
     pub(super) fn notify(&self, request: M::Request) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        lock(&self.notices).push(request);
         self.signal.raise();
     }
 
@@ -358,7 +359,7 @@ impl<M: Machine> Shard<M> {
             Ok(loaded) => {
                 let now = replicas.node.now();
                 let mut turns = Turns::of(replicas);
-                self.notices.lock().unwrap_or_else(PoisonError::into_inner).extend(loaded.machine.reconcile(&replicas.node));
+                lock(&self.notices).extend(loaded.machine.reconcile(&replicas.node));
                 {
                     let mut stage = self.lock();
                     if matches!(*stage, Stage::Retired) {
@@ -454,7 +455,7 @@ impl<M: Machine> Shard<M> {
                 self.task_panics.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_err(),
                 "as a test asks"
             );
-            let notices = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+            let notices = std::mem::take(&mut *lock(&self.notices));
             let told = notices.into_iter().try_for_each(|notice| {
                 let decision = active.machine.decide(replicas, now, notice);
                 self.perform(active, replicas, now, decision, &mut turns)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use milena_engine::types::PartitionIndex;
+use milena_support::lock;
 use tokio::task::JoinSet;
 
 use super::machine::Machine;
@@ -80,7 +81,7 @@ impl<M: Machine> Shards<M> {
 
     fn start(&self, replicas: &Arc<Replicas>, shard: Shard<M>) -> Arc<Shard<M>> {
         let shard = Arc::new(shard);
-        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = lock(&self.tasks);
         // Collects the tasks of retired shards.
         while tasks.try_join_next().is_some() {}
         tasks.spawn(Arc::clone(&shard).run(Arc::clone(replicas)));
@@ -89,7 +90,7 @@ impl<M: Machine> Shards<M> {
 
     /// Returns when every shard's task has ended, which they do once the broker is stopping.
     pub(super) async fn ended(&self) {
-        let mut tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tasks = std::mem::take(&mut *lock(&self.tasks));
         while tasks.join_next().await.is_some() {}
     }
 }

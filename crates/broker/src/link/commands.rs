@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use milena_admin::health::SCHEMAS_TOPIC;
-use milena_admin::link::losses::Losses;
-use milena_admin::link::{Finding, FindingKind, LinkRequest, LinkResponse, LinkStatus, Selection, SourceSettings, TopicFilter};
 use milena_engine::metadata::links::{LINK_FEATURE, Link, LinkConnection, LinkError, LinkSpec, LinkStep, Wave};
+use milena_reports::health::SCHEMAS_TOPIC;
+use milena_reports::link::losses::Losses;
+use milena_reports::link::{Finding, FindingKind, LinkRequest, LinkResponse, LinkStatus, Selection, SourceSettings, TopicFilter};
 use milena_security::tls::Expiry;
 use milena_support::CollectByInsert;
 use tokio::sync::oneshot;
@@ -104,7 +104,6 @@ impl Links {
                 return Ok(vec![self.fresh_status(node, &wave).await?]);
             }
             LinkRequest::Create { name, source, selection, bytes_per_second }
-            | LinkRequest::CreateExcluding { name, source, selection, bytes_per_second }
             | LinkRequest::CreateBesideSchemas { name, source, selection, bytes_per_second } => {
                 if node.image().link(&name).is_some() {
                     return Err(Problem::lasting(LinkError::Exists(name)));
@@ -119,7 +118,6 @@ impl Links {
             }
             LinkRequest::Pause { name } => (name, LinkStep::Pause),
             LinkRequest::Resume { name } => (name, LinkStep::Resume),
-            _ => return Err(Problem::lasting("this broker does not know the link command")),
         };
         change(node, &name, None, step).await?;
         tracing::info!(link = name, state = find(node, &name)?.state.name(), "link_changed");
@@ -196,7 +194,7 @@ async fn creation(
     let source_cluster_id = view.cluster_id;
     let spec = LinkSpec { source_cluster_id, topics, exclude, groups, bytes_per_second, copies_acls, copies_quotas, keeps_topic_ids };
     let spec = Box::new(spec);
-    Ok(if spec.exclude.is_empty() { LinkStep::Create { spec, connection } } else { LinkStep::CreateExcluding { spec, connection } })
+    Ok(LinkStep::Create { spec, connection })
 }
 
 fn splitting(node: &NodeContext, link: &Link, name: String, topics: String) -> Result<LinkStep, Problem> {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use milena_engine::journal::Key;
 use milena_engine::metadata::links::{Link, LinkedTopic};
 use milena_engine::types::Monotonic;
+use milena_support::lock;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::Environment;
@@ -35,7 +36,7 @@ impl Shared {
     /// Counts fetched bytes against the link's limit, and returns when the next fetch may start.
     pub(super) fn charge(&self, now: Monotonic, bytes: usize) -> Monotonic {
         let micros = (bytes as u64).saturating_mul(1_000_000).checked_div(self.link.spec.bytes_per_second).unwrap_or(0);
-        let mut allowed_at = self.allowed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut allowed_at = lock(&self.allowed_at);
         *allowed_at = now.max(*allowed_at) + Duration::from_micros(micros);
         *allowed_at
     }

@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_admin::link::losses::Losses;
-use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::{CopiedState, Link, LinkError, LinkState, LinkStep};
 use milena_engine::types::{Monotonic, ProducerId};
 use milena_protocol::ErrorCode;
+use milena_reports::link::losses::Losses;
+use milena_reports::link::{Finding, FindingKind};
 
 use super::driver::{Depth, Driver, Overview};
 use super::nodes::Action;
@@ -270,7 +270,7 @@ impl Driver {
         let mut notes: Vec<Finding> = losses.into_iter().flat_map(notes_of).chain(restart_note(link)).collect();
         if self.node.image().link_report(&link.name).is_empty() {
             let consequence = if losses.is_some() { "so save this output" } else { "and is only in the log, as link_failover_loss" };
-            let cause = "a node ran a release before 0.10.0 or a controller did not respond";
+            let cause = "it is too large or the failover was interrupted";
             notes.push(Finding::new(FindingKind::Note, format!("the report of losses was not stored, because {cause}, {consequence}")));
         }
         notes.extend(self.overdue_notes());

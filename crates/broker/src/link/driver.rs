@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_admin::link::losses::Losses;
-use milena_admin::link::{Finding, FindingKind, PartitionStatus};
 use milena_engine::journal::Key;
 use milena_engine::link::checkpoint::Progress;
 use milena_engine::metadata::links::{Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkState, LinkStep};
 use milena_engine::types::{Monotonic, TopicId};
+use milena_reports::link::losses::Losses;
+use milena_reports::link::{Finding, FindingKind, PartitionStatus};
 use milena_security::tls::Expiry;
 use tokio::sync::{Notify, mpsc, oneshot};
 

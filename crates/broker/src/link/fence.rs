@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_config::transfer::Platform;
 use milena_engine::metadata::links::{Link, LinkStep, SourceAcl};
 use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use milena_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;

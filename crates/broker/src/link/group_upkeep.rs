@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::Link;
 use milena_protocol::ErrorCode;
+use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;

@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_engine::link::offsets::{SourcePosition, copied_position};
 use milena_engine::metadata::links::{Link, LinkState, LinkStep, LinkedTopic};
 use milena_engine::types::{BrokerId, PartitionIndex};
+use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::{Depth, Driver};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_engine::link::checkpoint::{Round, Verdict};
 use milena_engine::metadata::Image;
 use milena_engine::metadata::links::{CopyNote, Link, LinkStep, LinkedTopic};
 use milena_engine::types::PartitionIndex;
+use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;
@@ -70,7 +70,7 @@ impl Driver {
             has_changed |= cause.as_deref() != linked.stop();
             causes.extend(cause.map(|cause| (linked.topic.name.to_string(), cause)));
         }
-        let is_due = has_changed && image.may_store_link_reports() && self.node.monotonic() >= self.note_stops_at;
+        let is_due = has_changed && self.node.monotonic() >= self.note_stops_at;
         drop(image);
         if is_due && let Err(problem) = self.step(link, LinkStep::NoteStops(causes)).await {
             tracing::info!(link = link.name, cause = problem.message, "link_stops_not_stored");

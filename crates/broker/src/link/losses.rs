@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use milena_admin::health::SCHEMAS_TOPIC;
-use milena_admin::link::losses::{Currency, Losses, OpenTransaction};
-use milena_admin::link::{Finding, FindingKind, PartitionStatus};
 use milena_engine::metadata::links::{Link, LinkState};
 use milena_engine::types::Monotonic;
+use milena_reports::health::SCHEMAS_TOPIC;
+use milena_reports::link::losses::{Currency, Losses, OpenTransaction};
+use milena_reports::link::{Finding, FindingKind, PartitionStatus};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;

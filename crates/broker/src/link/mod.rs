@@ -30,12 +30,13 @@ mod transactions;
 mod users;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_engine::metadata::Image;
 use milena_engine::metadata::links::{Link, LinkState};
 use milena_engine::types::BrokerId;
 use milena_support::CollectByInsert;
+use milena_support::lock;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -78,7 +79,7 @@ impl Links {
     }
 
     fn drivers(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Handle>>> {
-        self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.drivers)
     }
 }
 

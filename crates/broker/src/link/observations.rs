@@ -1,7 +1,7 @@
 //! What this broker's copiers have seen of the source, and the reports that a link's driver makes of it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::journal::Key;
 use milena_engine::metadata::Image;
@@ -9,6 +9,7 @@ use milena_engine::metadata::links::LinkedTopic;
 use milena_engine::replica::link::LinkMode;
 use milena_engine::types::{LeaderEpoch, Timestamp, TopicId};
 use milena_support::CollectByInsert;
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 
 use super::source::SourceError;
@@ -86,7 +87,7 @@ pub(crate) struct CopyReport {
 
 impl Observations {
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Observation>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Logs a lasting problem when it is new.

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_config::topic::RETENTION_PAUSED_UNTIL_MS;
 use milena_config::transfer::Platform;
 use milena_engine::metadata::links::Link;
+use milena_reports::link::{Finding, FindingKind};
 
 use super::cutover::some_of;
 use super::driver::Driver;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::link::{Finding, FindingKind, TopicFilter, whole_names};
 use milena_config::acl::NoEffect;
 use milena_config::transfer::{Copier, Platform};
 use milena_engine::metadata::Acl;
@@ -17,6 +16,7 @@ use milena_protocol::messages::describe_client_quotas_request::DescribeClientQuo
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
+use milena_reports::link::{Finding, FindingKind, TopicFilter, whole_names};
 use milena_support::CollectByInsert;
 use regex::Regex;
 
@@ -273,7 +273,6 @@ impl Driver {
         let stored = image.acls().without_effect(self.node.cluster.security.has_groups());
         let finding = |(acl, reason): (&Acl, NoEffect)| {
             let remedy = match reason {
-                NoEffect::SubnetsOff => "upgrade every node here, pause the link, remove every ACL with a subnet here, and resume the link",
                 NoEffect::GroupsOff => "set that option here",
                 NoEffect::PrincipalType if acl.principal.starts_with("RedpandaRole:") => "replace it with one for each member of the role",
                 NoEffect::PrincipalType | NoEffect::MappedSubnet => "correct it in the source",

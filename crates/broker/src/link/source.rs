@@ -11,8 +11,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use milena_admin::link::SourceSettings;
 use milena_client::wire::Request;
+use milena_config::listener::HostPort;
 use milena_config::transfer::Platform;
 use milena_engine::metadata::links::{Link, LinkConnection, LinkedTopic};
 use milena_engine::types::{PartitionIndex, TopicId};
@@ -20,6 +20,7 @@ use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::{ApiKey, ErrorCode};
+use milena_reports::link::SourceSettings;
 use milena_security::tls::Expiry;
 use milena_support::CollectByInsert;
 
@@ -373,8 +374,7 @@ fn failure(address: &Address, error: &PeerError) -> SourceError {
 /// Reads `HOST:PORT`, with an optional listener name in front as Kafka's clients accept it.
 fn parse_address(text: &str) -> Result<Address, SourceError> {
     let address = text.split_once("://").map_or(text, |(_, address)| address).trim();
-    let parsed = address.rsplit_once(':').and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)));
-    let (host, port) =
-        parsed.filter(|(host, _)| !host.is_empty()).ok_or_else(|| SourceError::Settings(format!("{address:?} is not HOST:PORT")))?;
-    Ok(Address { host: host.to_owned(), port })
+    let parsed = HostPort::parse_lenient(address).ok().filter(|it| !it.host.is_empty());
+    let HostPort { host, port } = parsed.ok_or_else(|| SourceError::Settings(format!("{address:?} is not HOST:PORT")))?;
+    Ok(Address { host, port })
 }

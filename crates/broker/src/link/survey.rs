@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::link::{Finding, FindingKind, PartitionStatus};
 use milena_engine::journal::Key;
 use milena_engine::link::loss::{CopyHistory, GROWTH_MEMORY, Growth, Reading};
 use milena_engine::link::readiness::{self, BelowMinIsr, Obstacle, Pair};
 use milena_engine::metadata::links::{CopiedState, Link, LinkState, LinkedTopic};
 use milena_engine::types::{Monotonic, Offset, PartitionIndex};
+use milena_reports::link::{Finding, FindingKind, PartitionStatus};
 
 use super::driver::{Depth, Driver};
 use super::lookup::{LATEST, Place, list_offsets};

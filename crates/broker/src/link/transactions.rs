@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_engine::metadata::links::Link;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use milena_protocol::messages::describe_transactions_response::TransactionState;
 use milena_protocol::messages::list_transactions_request::ListTransactionsRequest;
+use milena_reports::link::{Finding, FindingKind};
 
 use super::driver::Driver;
 use super::nodes::{Action, Imported, TransactionalIdCopy};

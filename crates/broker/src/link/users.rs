@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use milena_admin::link::{Finding, FindingKind};
 use milena_protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
+use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::Driver;

@@ -11,13 +11,14 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use milena_engine::log::FileKind;
 use milena_engine::log::compact::{Rewritten, Stage, name_while};
 use milena_engine::types::Offset;
 use milena_os::disk::{File, OpenOptions};
 use milena_os::thread::give_way;
+use milena_support::lock;
 
 use super::PartitionFiles;
 use super::partition_files::Names;
@@ -110,7 +111,7 @@ impl PartitionFiles {
     pub fn put_in_place(&self, ready: Ready, publish: impl FnOnce(&Rewritten, &mut dyn FnMut(u32)) -> bool) -> io::Result<Placed> {
         let Ready { rewritten, files, has_transactions } = ready;
         let base = rewritten.segment.base;
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.names);
         let mut files = Some(files);
         let mut give_files = |generation| {
             if let Some(files) = files.take() {

@@ -5,11 +5,12 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use milena_engine::disk::Work;
 use milena_engine::log::FileKind;
 use milena_engine::types::Offset;
+use milena_support::lock;
 
 use super::PartitionFiles;
 use crate::runtime::disk_turns::{DiskTurn, DiskTurns};
@@ -70,7 +71,7 @@ impl Dirty {
 
 impl PartitionFiles {
     pub(super) fn dirty(&self) -> MutexGuard<'_, Dirty> {
-        self.dirty.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.dirty)
     }
 
     pub(crate) fn dirty_bytes(&self) -> u64 {

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
-use std::sync::PoisonError;
 
 use milena_engine::log::FileKind;
 use milena_engine::log::manifest::{self, MANIFEST};
@@ -12,6 +11,7 @@ use milena_engine::log::recover::Expected;
 use milena_engine::types::Offset;
 use milena_os::disk::Disk;
 use milena_protocol::hash::crc32c;
+use milena_support::lock;
 
 use super::PartitionFiles;
 use super::partition_files::Names;
@@ -19,7 +19,7 @@ use super::partition_files::Names;
 impl PartitionFiles {
     /// Durably writes the manifest if it has changed. `contents` is called while no segment is being renamed; an error from it skips the write.
     pub(crate) fn write_manifest<E>(&self, contents: impl FnOnce() -> Result<Option<Vec<u8>>, E>) -> io::Result<()> {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.names);
         let (Names::Ours, Ok(contents)) = (*names, contents()) else { return Ok(()) };
         let (disk, path) = (self.disk(), self.folder().join(MANIFEST));
         let crc = contents.as_deref().map(crc32c);

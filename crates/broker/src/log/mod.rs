@@ -4,7 +4,7 @@ pub mod closing;
 pub mod compacted;
 mod dirty;
 pub(crate) mod manifest;
-pub(crate) mod names;
+pub mod names;
 pub mod open_files;
 pub mod partition_files;
 pub mod recovery;

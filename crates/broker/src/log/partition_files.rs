@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_engine::log::{AbortedTransaction, Effects, FileKind, FileRead, Found, IndexWrite, Roll, Search, TimeFound, TimeSearch, space};
 use milena_engine::planted::Planted;
 use milena_engine::types::Offset;
 use milena_os::disk::{Disk, File, OpenOptions};
+use milena_support::lock;
 
 use super::dirty::{Dirty, Run};
 use super::names::PARTITION_METADATA;
@@ -361,7 +362,7 @@ impl PartitionFiles {
 
     /// As [`PartitionFiles::write_epochs`], unless the checkpoint says it all. Whoever comes while another one writes waits for that.
     fn write_changed_epochs(&self, text: impl FnOnce() -> io::Result<String>) -> io::Result<()> {
-        let _one_at_a_time = self.epochs_turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = lock(&self.epochs_turn);
         if !self.epochs_changed.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
@@ -371,7 +372,7 @@ impl PartitionFiles {
 
     /// Writes a checkpoint of leader epochs beside the one that is behind; `None`: that says it all. Others wait until it is in place.
     pub(crate) fn begin_epochs(&self, text: impl FnOnce() -> io::Result<String>) -> io::Result<Option<EpochsBeside<'_>>> {
-        let turn = self.epochs_turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = lock(&self.epochs_turn);
         if !self.epochs_changed.swap(false, Ordering::AcqRel) {
             return Ok(None);
         }
@@ -574,7 +575,7 @@ impl PartitionFiles {
 
     /// Renames the files of a segment out of the way; readers that hold one go on (rule 82). `retired`: gains their new names.
     pub fn retire(&self, segment: Offset, retired_files: &mut Vec<PathBuf>) -> io::Result<()> {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.names);
         if *names == Names::Gone {
             return Ok(());
         }
@@ -621,7 +622,7 @@ impl PartitionFiles {
             return Ok(());
         }
         // Not another's, who has this folder's name by now.
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.names);
         if *names == Names::Gone {
             return Ok(());
         }
@@ -665,7 +666,7 @@ impl PartitionFiles {
     /// Keeps the folder's name from changing while a file is made in it. Errors: `NotFound` if it has: the topic was deleted since the batch got its
     /// place, and another one of its name may have such a folder.
     fn making(&self) -> io::Result<MutexGuard<'_, Names>> {
-        let names = self.making.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.making);
         if *names == Names::Gone { Err(io::ErrorKind::NotFound.into()) } else { Ok(names) }
     }
 
@@ -690,7 +691,7 @@ impl PartitionFiles {
     /// It closes the files too, or a task that still has the partition would keep their disk space. A response in flight keeps its own file.
     pub(crate) fn give_up_names(&self) {
         for names in [&self.names, &self.making] {
-            *names.lock().unwrap_or_else(PoisonError::into_inner) = Names::Gone;
+            *lock(names) = Names::Gone;
         }
         let mut open = self.open();
         open.gone = true;
@@ -702,7 +703,7 @@ impl PartitionFiles {
     }
 
     pub(super) fn open(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 
     pub(crate) fn disk(&self) -> &Disk {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_config::TopicConfig;
 use milena_config::throttle::{Throttle as Side, ThrottledReplicas};
@@ -17,6 +17,7 @@ use milena_engine::metadata::{
 use milena_engine::replica::integrity::Integrity;
 use milena_engine::replica::state::Assignment;
 use milena_engine::types::{BrokerId, Offset, PartitionIndex, TopicId};
+use milena_support::lock;
 
 use crate::cluster::NodeContext;
 use crate::maintenance::Maintenance;
@@ -55,7 +56,7 @@ enum Removal {
 
 impl Hosting {
     fn lock(&self) -> MutexGuard<'_, Phase> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

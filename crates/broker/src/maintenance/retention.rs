@@ -17,7 +17,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_config::TopicConfig;
@@ -27,6 +27,7 @@ use milena_engine::log::agreement::Permit;
 use milena_engine::log::{Durability, Effects, Log};
 use milena_engine::types::{Monotonic, Now, Offset, Timestamp};
 use milena_os::Os;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use crate::maintenance::Maintenance;
@@ -114,7 +115,7 @@ impl Housekeeping {
     }
 
     fn retired(&self) -> std::sync::MutexGuard<'_, Vec<Retired>> {
-        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.retired)
     }
 }
 

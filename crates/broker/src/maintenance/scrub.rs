@@ -8,14 +8,15 @@ mod compare;
 mod pass;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_admin::storage::ScrubProgress;
 use milena_config::broker::{SCRUB_BYTES_PER_SECOND, SCRUB_INTERVAL_MS};
 use milena_engine::journal::Key;
 use milena_engine::types::{Offset, Timestamp};
 use milena_os::thread::Worker;
+use milena_reports::storage::ScrubProgress;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use self::compare::{Comparison, Coverage};
@@ -45,7 +46,7 @@ pub(crate) struct Scrub {
 
 impl Scrub {
     fn state(&self) -> MutexGuard<'_, (VecDeque<Option<String>>, ScrubProgress)> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Queues a scrub of `topic`, or of everything. Returns `false` if too many are queued.

@@ -1,13 +1,14 @@
 //! Reads another broker's clock before retention runs, so that one wrong clock expires nothing (`engine/log/age`).
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::journal::Key;
 use milena_engine::log::age::SecondClock;
 use milena_engine::types::{BrokerId, Monotonic, Now, PartitionIndex, Timestamp, TopicId};
+use milena_support::lock;
 
 use crate::cluster::NodeContext;
-use crate::replica::peers::{Action, Peers, Unanswered};
+use crate::replica::peers::{Action, Peers};
 
 /// The brokers that one reading asks, unless an earlier one agrees.
 const ASKED_MAX: usize = 3;
@@ -18,7 +19,7 @@ pub(super) struct ClockReading(Mutex<Option<(SecondClock, Monotonic)>>);
 
 impl ClockReading {
     fn last(&self) -> MutexGuard<'_, Option<(SecondClock, Monotonic)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// The last reading, advanced by the time that has passed since.
@@ -60,16 +61,13 @@ async fn read(node: &NodeContext) -> Option<SecondClock> {
     others.sort_by_key(|id| (!image.is_live(*id), *id < node.id()));
     others.truncate(ASKED_MAX);
     let mut peers = Peers::among(node, Key { topic: TopicId::NONE, partition: PartitionIndex(0) }, &others);
-    let (mut latest, mut has_old_release) = (None, false);
+    let mut latest = None;
     for id in others {
-        match peers.try_call(id, Action::Clock).await {
-            Ok(response) => latest = latest.max(Some(Timestamp(response.now_ms))),
-            Err(unanswered) => has_old_release |= unanswered == Unanswered::Declined,
-        }
+        latest = latest.max(peers.call(id, Action::Clock).await.map(|response| Timestamp(response.now_ms)));
         let own = node.now().wall;
         if latest.is_some_and(|latest| SecondClock::Shows(latest).retention_time(own, true) == Some(own)) {
             break;
         }
     }
-    latest.map(SecondClock::Shows).or(has_old_release.then_some(SecondClock::None))
+    latest.map(SecondClock::Shows)
 }

@@ -2,9 +2,8 @@
 //! `engine/log/agreement` judges their answers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
-use milena_admin::health::RetentionWait;
 use milena_config::{tiering, topic};
 use milena_engine::journal::Key;
 use milena_engine::log::agreement::{self, Answer, Permit, Wait};
@@ -12,11 +11,13 @@ use milena_engine::log::reserve::Pressure;
 use milena_engine::log::retain::RetentionOptions;
 use milena_engine::metadata::{Image, is_held_name};
 use milena_engine::types::{BrokerId, Now, Offset, Timestamp};
+use milena_reports::health::RetentionWait;
+use milena_support::lock;
 
 use super::Maintenance;
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
-use crate::replica::peers::{Action, Peers, Unanswered};
+use crate::replica::peers::{Action, Peers};
 
 /// The partitions that a report names for each reason.
 const EXAMPLES_MAX: usize = 5;
@@ -30,7 +31,7 @@ pub(crate) struct Waits(Mutex<BTreeMap<Wait, RetentionWait>>);
 
 impl Waits {
     fn last(&self) -> MutexGuard<'_, BTreeMap<Wait, RetentionWait>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(crate) fn report(&self) -> Vec<RetentionWait> {
@@ -182,16 +183,14 @@ impl Round<'_> {
         let peers = self.peers.get_or_insert_with(|| Peers::among(node, partition.key(), brokers));
         peers.switch_to(partition.key());
         let cutoff_ms = cutoff.map_or(i64::MIN, Timestamp::get);
-        match peers.try_call(witness, Action::Expired { cutoff_ms }).await {
-            Ok(response) if response.lacks_replica => None,
-            Ok(response) => Some(Answer {
-                policy: response.retention.map(|it| (RetentionOptions { ms: it.ms, bytes: it.bytes }, Timestamp(response.now_ms))),
-                expired_to: Offset(response.expired_to),
-                has_young_record: response.has_young_record,
-            }),
-            Err(Unanswered::Declined) => Some(Answer::UNCHECKED),
-            Err(Unanswered::Unreachable) => None,
-        }
+        let response = peers.call(witness, Action::Expired { cutoff_ms }).await?;
+        let retention = response.retention?;
+        Some(Answer {
+            options: RetentionOptions { ms: retention.ms, bytes: retention.bytes },
+            now: Timestamp(response.now_ms),
+            expired_to: Offset(response.expired_to),
+            has_young_record: response.has_young_record,
+        })
     }
 }
 

@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_engine::types::Monotonic;
 use milena_os::net::{Listener, Stream};
+use milena_support::lock;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -96,7 +97,7 @@ pub enum Refused {
 impl Census {
     /// Counts one in, until the guard is dropped.
     fn enter(self: &Arc<Self>, address: IpAddr, limit: usize, limit_per_address: usize) -> Result<Entered, Refused> {
-        let mut counts = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.by_address);
         if counts.values().sum::<usize>() >= limit {
             return Err(Refused::Full { limit });
         }
@@ -170,7 +171,7 @@ impl Census {
     }
 
     fn known_exceptions(&self) -> MutexGuard<'_, Arc<Exceptions>> {
-        self.exceptions.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.exceptions)
     }
 
     /// Returns when a connection may come in; `false`: the broker stops.
@@ -181,7 +182,7 @@ impl Census {
             return true;
         }
         let now = node.now().monotonic;
-        let at = self.pace.lock().unwrap_or_else(PoisonError::into_inner).turn(now, rate);
+        let at = lock(&self.pace).turn(now, rate);
         if at <= now {
             return true;
         }
@@ -190,11 +191,11 @@ impl Census {
     }
 
     fn connected_from(&self, address: IpAddr) -> usize {
-        self.by_address.lock().unwrap_or_else(PoisonError::into_inner).get(&address).copied().unwrap_or(0)
+        lock(&self.by_address).get(&address).copied().unwrap_or(0)
     }
 
     pub fn connected(&self) -> usize {
-        self.by_address.lock().unwrap_or_else(PoisonError::into_inner).values().sum()
+        lock(&self.by_address).values().sum()
     }
 }
 
@@ -206,7 +207,7 @@ struct Entered {
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        let mut counts = self.census.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.census.by_address);
         if let Some(count) = counts.get_mut(&self.address) {
             *count -= 1;
             if *count == 0 {

@@ -1,9 +1,10 @@
 //! The connection limits of one listener, which apply in addition to the node's, and the eviction of stalled logins at a limit.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::broker::{MAX_CONNECTION_CREATION_RATE, MAX_CONNECTIONS};
+use milena_support::lock;
 
 use super::listener::Pace;
 use crate::api::context::Broker;
@@ -35,7 +36,7 @@ pub(super) struct ListenerFull {
 impl ListenerLimits {
     pub(super) fn new(broker: &Broker, name: &Arc<str>) -> Self {
         let slots = Slot::default();
-        broker.listener_slots.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::clone(name), Arc::downgrade(&slots));
+        lock(&broker.listener_slots).insert(Arc::clone(name), Arc::downgrade(&slots));
         Self { name: Arc::clone(name), slots, pace: Pace::default() }
     }
 

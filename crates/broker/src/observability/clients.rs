@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_engine::types::Monotonic;
+use milena_support::lock;
 
 use super::metrics::Metrics;
 use super::metrics::series::label;
@@ -62,7 +63,7 @@ impl Clients {
         let cut = |name: &str| name.chars().take(MAX_NAME_CHARS).collect::<String>();
         let of_client = |user: &str, client_id: &str| format!("{},{}", label("user", user), label("client_id", client_id));
         let (name, id) = (cut(user), cut(&String::from_utf8_lossy(client_id)));
-        let mut tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = lock(&self.0);
         let counters = [
             tables.users.counters(&label("user", &name), || label("user", OTHERS)),
             tables.clients.counters(&of_client(&name, &id), || of_client(OTHERS, OTHERS)),
@@ -71,7 +72,7 @@ impl Clients {
     }
 
     pub(crate) fn report(&self, metrics: &Metrics, now: Monotonic) {
-        let mut tables = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tables = lock(&self.0);
         if now - tables.period_start >= PERIOD {
             tables.period_start = now;
             tables.users.begin_period();

@@ -8,11 +8,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use milena_config::describe::{Entry, Source};
 use milena_config::dynamic::Operation;
 use milena_support::CollectByInsert;
+use milena_support::lock;
 
 /// Everything that has no level of its own follows it.
 const ROOT: &str = "root";
@@ -29,25 +30,25 @@ const QUORUM: (&str, &str) = ("openraft", "ERROR");
 
 /// Name and target, by name.
 const LOGGERS: &[(&str, &str)] = &[
-    ("kafka.log.LogCleaner", "milena_broker::cleaner"),
-    ("kafka.log.LogManager", "milena_broker::retention"),
-    ("kafka.network.SocketServer", "milena_broker::listener"),
+    ("kafka.log.LogCleaner", "milena_broker::maintenance::cleaner"),
+    ("kafka.log.LogManager", "milena_broker::maintenance::retention"),
+    ("kafka.network.SocketServer", "milena_broker::network::listener"),
     ("kafka.server.BrokerServer", "milena_broker::server"),
     ("kafka.server.KafkaApis", "milena_broker::api"),
-    ("kafka.server.ReplicaManager", "milena_broker::partition"),
+    ("kafka.server.ReplicaManager", "milena_broker::replica::partition"),
     ("milena_broker", "milena_broker"),
     ("milena_broker::api", "milena_broker::api"),
-    ("milena_broker::cleaner", "milena_broker::cleaner"),
-    ("milena_broker::connection", "milena_broker::connection"),
     ("milena_broker::controller", "milena_broker::controller"),
     ("milena_broker::coordinator", "milena_broker::coordinator"),
-    ("milena_broker::disk", "milena_broker::disk"),
-    ("milena_broker::listener", "milena_broker::listener"),
-    ("milena_broker::metrics_listener", "milena_broker::metrics_listener"),
-    ("milena_broker::options", "milena_broker::options"),
-    ("milena_broker::partition", "milena_broker::partition"),
+    ("milena_broker::log", "milena_broker::log"),
+    ("milena_broker::maintenance::cleaner", "milena_broker::maintenance::cleaner"),
+    ("milena_broker::maintenance::retention", "milena_broker::maintenance::retention"),
+    ("milena_broker::network::connection", "milena_broker::network::connection"),
+    ("milena_broker::network::listener", "milena_broker::network::listener"),
+    ("milena_broker::observability::metrics_listener", "milena_broker::observability::metrics_listener"),
+    ("milena_broker::replica::partition", "milena_broker::replica::partition"),
     ("milena_broker::replication", "milena_broker::replication"),
-    ("milena_broker::retention", "milena_broker::retention"),
+    ("milena_broker::runtime::options", "milena_broker::runtime::options"),
     ("milena_broker::server", "milena_broker::server"),
     ("openraft", "openraft"),
     ("org.apache.kafka.controller.QuorumController", "milena_broker::controller"),
@@ -174,7 +175,7 @@ impl Loggers {
     }
 
     fn altered(&self) -> MutexGuard<'_, BTreeMap<&'static str, String>> {
-        self.altered.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.altered)
     }
 
     /// Its own, else that of the part it belongs to, else the root's.
@@ -197,11 +198,11 @@ impl Loggers {
         let mut levels: BTreeMap<&str, &str> =
             self.start.iter().map(|(target, level)| (target.as_str(), level.as_str())).collect_by_insert();
         levels.extend(altered.iter().map(|(target, level)| (*target, level.as_str())));
-        let directive = |(target, level): (&String, &&str)| {
+        let directive = |(target, level): (&&str, &&str)| {
             let level = if *level == "FATAL" { "error".to_owned() } else { level.to_lowercase() };
             if target.is_empty() { level } else { format!("{target}={level}") }
         };
-        super::log_targets::by_target(&levels).iter().map(directive).collect::<Vec<_>>().join(",")
+        levels.iter().map(directive).collect::<Vec<_>>().join(",")
     }
 }
 

@@ -8,13 +8,12 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
-use milena_admin::health::Finding;
 use milena_config::HostPort;
 use milena_engine::types::Monotonic;
 use milena_http::prometheus;
@@ -22,7 +21,9 @@ use milena_http::server::{CloseReason, Event, IncomingRequest, Mode, Server, ser
 use milena_os::Os;
 use milena_os::clock::Clock;
 use milena_os::net::{BindError, ListenOptions, Listener};
+use milena_reports::health::Finding;
 use milena_security::tls;
+use milena_support::lock;
 use milena_support::{Counts, Limiter};
 
 use super::http_stream::HttpListener;
@@ -93,11 +94,11 @@ impl Exposed {
     }
 
     pub fn set_health(&self, health: Health) {
-        *self.health.lock().unwrap_or_else(PoisonError::into_inner) = health;
+        *lock(&self.health) = health;
     }
 
     pub fn health(&self) -> Health {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.health).clone()
     }
 }
 

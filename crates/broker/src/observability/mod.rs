@@ -3,11 +3,10 @@
 pub(crate) mod client_table;
 pub(crate) mod clients;
 mod http_stream;
-mod log_targets;
 pub mod loggers;
 pub mod metrics;
 pub mod metrics_listener;
 pub(crate) mod otlp;
-pub(crate) mod pushed;
+pub mod pushed;
 pub(crate) mod rebalances;
 pub(crate) mod traffic;

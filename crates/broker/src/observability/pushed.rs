@@ -7,13 +7,14 @@
 //! Labels are made before the lock is taken, and a scrape writes them after it has let it go: workers of the runtime never wait for either.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_engine::telemetry::InstanceId;
 use milena_engine::types::Monotonic;
 use milena_http::prometheus;
 use milena_protocol::Uuid;
 use milena_support::CollectByInsert;
+use milena_support::lock;
 
 use super::otlp::Point;
 use crate::observability::metrics::{Metric, MetricKind};
@@ -92,7 +93,7 @@ impl Pushed {
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use milena_admin::rebalances::Rebalance;
 use milena_engine::group::Trigger;
 use milena_engine::types::{Monotonic, Now};
+use milena_reports::rebalances::Rebalance;
 use milena_support::Limiter;
+use milena_support::lock;
 
 const MAX_PER_GROUP: usize = 10;
 /// The group that rebalanced longest ago gives way.
@@ -36,7 +37,7 @@ impl Rebalances {
         let rebalance = describe(now, trigger);
         self.log(now.monotonic, trigger.group.as_str(), &rebalance);
         let key = key_of(trigger.group.as_str());
-        let mut groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut groups = lock(&self.groups);
         if groups.len() >= MAX_GROUPS
             && !groups.contains_key(&key)
             && let Some(oldest) = groups.iter().min_by_key(|(_, history)| history.changed_at).map(|(key, _)| *key)
@@ -51,7 +52,7 @@ impl Rebalances {
 
     /// The latest first.
     pub(crate) fn of_group(&self, group: &str) -> Vec<Rebalance> {
-        let groups = self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let groups = lock(&self.groups);
         groups.get(&key_of(group)).map(|history| history.rebalances.iter().cloned().collect()).unwrap_or_default()
     }
 
@@ -74,10 +75,12 @@ impl Rebalances {
 }
 
 fn describe(now: Now, trigger: &Trigger) -> Rebalance {
-    let mut rebalance = Rebalance::default();
-    rebalance.time_ms = now.wall.get();
-    rebalance.cause = trigger.cause.name().to_owned();
-    rebalance.reason = trigger.reason.as_deref().map(cut);
+    let mut rebalance = Rebalance {
+        time_ms: now.wall.get(),
+        cause: trigger.cause.name().to_owned(),
+        reason: trigger.reason.as_deref().map(cut),
+        ..Rebalance::default()
+    };
     if let Some(member) = &trigger.member {
         rebalance.member_id = Some(cut(member.id.as_str()));
         rebalance.instance_id = member.instance.as_ref().map(|instance| cut(instance.as_str()));

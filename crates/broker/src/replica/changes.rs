@@ -5,12 +5,13 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use milena_engine::log::checkpoint::Offsets;
 use milena_engine::log::marks::LogMarks;
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::Offset;
+use milena_support::lock;
 
 use super::Replicas;
 use super::partition::Partition;
@@ -33,7 +34,7 @@ impl Replicas {
     pub(crate) fn take_changes(&self) -> Changes {
         let hosted = self.partitions.hosted();
         let table = Arc::downgrade(&hosted);
-        let previous = std::mem::replace(&mut *self.last_listed.0.lock().unwrap_or_else(PoisonError::into_inner), table.clone());
+        let previous = std::mem::replace(&mut *lock(&self.last_listed.0), table.clone());
         let partitions = hosted.topics_with_held().flat_map(|topic| topic.partitions()).filter(|partition| partition.take_changed());
         Changes { partitions: partitions.map(Arc::clone).collect(), unchanged_table: previous.ptr_eq(&table).then_some(table) }
     }

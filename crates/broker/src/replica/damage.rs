@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use milena_admin::storage::RepairReport;
 use milena_engine::journal::Key;
 use milena_engine::log::reserve::Pressure;
 use milena_engine::metadata::{ImpairedReplica, Impairment};
 use milena_engine::types::Offset;
+use milena_reports::storage::RepairReport;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use super::Replicas;
@@ -30,10 +31,6 @@ pub(crate) struct Damage {
     history: Mutex<VecDeque<RepairReport>>,
     /// A second of the monotonic clock, and the bytes that spot checks have read in it.
     spot_checks: Mutex<(u64, u64)>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Damage {
@@ -60,8 +57,7 @@ impl Damage {
     /// Adds a repair to the history.
     pub(crate) fn record(&self, (topic, partition): (&str, i32), offsets: Range<Offset>, is_skipped: bool) {
         let mut history = lock(&self.history);
-        let mut report = RepairReport::default();
-        report.sequence = history.back().map_or(1, |last| last.sequence + 1);
+        let mut report = RepairReport { sequence: history.back().map_or(1, |last| last.sequence + 1), ..RepairReport::default() };
         (report.topic, report.partition) = (topic.to_owned(), partition);
         (report.offsets, report.is_skipped) = (offsets.start.get()..offsets.end.get(), is_skipped);
         if history.len() == HISTORY_MAX {

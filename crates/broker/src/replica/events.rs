@@ -1,11 +1,12 @@
 //! Work that partitions hand to the replication tasks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_engine::journal::Key;
 use milena_engine::replica::delay::Delays;
 use milena_engine::types::Monotonic;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use super::partition::Partition;
@@ -44,19 +45,19 @@ pub(crate) struct Events {
 
 impl Events {
     pub(crate) fn doubted_since(&self) -> Option<Monotonic> {
-        *self.doubted_since.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.doubted_since)
     }
 
     pub(crate) fn set_doubted_since(&self, since: Option<Monotonic>) {
-        *self.doubted_since.lock().unwrap_or_else(PoisonError::into_inner) = since;
+        *lock(&self.doubted_since) = since;
     }
 
     pub(crate) fn delays(&self) -> MutexGuard<'_, Delays> {
-        self.delays.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.delays)
     }
 
     pub(super) fn slow(&self) -> MutexGuard<'_, BTreeMap<Key, Monotonic>> {
-        self.slow.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.slow)
     }
 }
 
@@ -69,17 +70,17 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn push(&self, partition: Arc<Partition>) {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).push(partition);
+        lock(&self.partitions).push(partition);
         self.pushed.notify_one();
     }
 
     pub(crate) fn take(&self) -> Vec<Arc<Partition>> {
-        std::mem::take(&mut self.partitions.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.partitions))
     }
 
     /// Returns when the queue is not empty.
     pub(crate) async fn filled(&self) {
-        while self.partitions.lock().unwrap_or_else(PoisonError::into_inner).is_empty() {
+        while lock(&self.partitions).is_empty() {
             self.pushed.notified().await;
         }
     }

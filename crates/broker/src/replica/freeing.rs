@@ -4,11 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use milena_os::disk::{Disk, Shrinking};
 use milena_os::thread::{pause, spawn_named};
+use milena_support::lock;
 
 /// With this pause after each step, about 500 MB are freed in a second.
 const PAUSE: Duration = Duration::from_millis(30);
@@ -30,7 +31,7 @@ pub(crate) struct Freeing {
 
 impl Freeing {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queue)
     }
 
     pub(super) fn set_short_of_space(&self, is_short: bool) {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::log::removals::{FILE, Removals};
 use milena_engine::log::reserve::Pressure;
 use milena_engine::log::spare_room::DiskSpace;
+use milena_support::lock;
 
 use super::Replicas;
 use super::partition::table::HostedTopic;
@@ -20,15 +21,15 @@ pub(crate) struct Held {
 
 impl Held {
     pub(crate) fn removals(&self) -> MutexGuard<'_, Removals> {
-        self.removals.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.removals)
     }
 
     pub(crate) fn segment_bytes(&self, directory: &Path) -> u64 {
-        self.segment_bytes.lock().unwrap_or_else(PoisonError::into_inner).get(directory).copied().unwrap_or(0)
+        lock(&self.segment_bytes).get(directory).copied().unwrap_or(0)
     }
 
     pub(crate) fn set_segment_bytes(&self, directory: &Path, bytes: u64) {
-        self.segment_bytes.lock().unwrap_or_else(PoisonError::into_inner).insert(directory.to_owned(), bytes);
+        lock(&self.segment_bytes).insert(directory.to_owned(), bytes);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Requests between the replicas of a partition, in any role: for intact batches, digests, the progress of compaction and the time.
 //!
-//! They travel as JSON in a tagged field of OffsetForLeaderEpoch, with batches in a second one, and need ClusterAction. A broker of an
-//! earlier release responds without the field, and counts as unavailable.
+//! They travel as JSON in a tagged field of OffsetForLeaderEpoch, with batches in a second one, and need ClusterAction. A broker
+//! without the replica responds without the field, and counts as unavailable.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -65,14 +65,6 @@ pub(crate) enum Action {
     },
 }
 
-/// Why a request has no response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Unanswered {
-    Unreachable,
-    /// The broker has no such replica, or is of a release without the action.
-    Declined,
-}
-
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct PeerResponse {
@@ -94,7 +86,7 @@ pub(crate) struct PeerResponse {
     pub(crate) expired_to: i64,
     /// The record at `expired_to` has a timestamp that is too recent.
     pub(crate) has_young_record: bool,
-    /// Absent from the responses of earlier releases.
+    /// Only in the response to `Expired`, from a broker that has an online replica.
     pub(crate) retention: Option<PeerRetention>,
     /// The broker has no online replica of the partition, and so no opinion on its retention.
     pub(crate) lacks_replica: bool,
@@ -173,15 +165,10 @@ impl Peers {
         self.links.iter().map(|(id, _)| *id).collect()
     }
 
-    /// `None` if the replica is unavailable.
+    /// `None` if the replica is unavailable. One that was unreachable once stays so.
     pub(crate) async fn call(&mut self, replica: BrokerId, action: Action) -> Option<PeerResponse> {
-        self.try_call(replica, action).await.ok()
-    }
-
-    /// As [`Peers::call`]. A replica that was unreachable once stays so.
-    pub(crate) async fn try_call(&mut self, replica: BrokerId, action: Action) -> Result<PeerResponse, Unanswered> {
-        let (_, link) = self.links.iter_mut().find(|(id, _)| *id == replica).ok_or(Unanswered::Unreachable)?;
-        let mut peer = link.take().ok_or(Unanswered::Unreachable)?;
+        let (_, link) = self.links.iter_mut().find(|(id, _)| *id == replica)?;
+        let mut peer = link.take()?;
         if !peer.is_connected() {
             peer = self.idle.take(replica, peer.address()).unwrap_or(peer);
         }
@@ -198,12 +185,11 @@ impl Peers {
             response => response,
         };
         let response = response.inspect_err(|error| tracing::debug!(replica = replica.get(), %error, "peer_request_failed"));
-        let fields = response.map_err(|_| Unanswered::Unreachable)?.unknown_tagged_fields;
+        let fields = response.ok()?.unknown_tagged_fields;
         *link = Some(peer);
-        let response: PeerResponse =
-            extensions::PEER_RESPONSE.find(&fields).and_then(|body| serde_json::from_slice(body).ok()).ok_or(Unanswered::Declined)?;
-        let batches = extensions::PEER_BATCHES.find(&fields).ok_or(Unanswered::Declined)?.clone();
-        Ok(PeerResponse { batches, ..response })
+        let response: PeerResponse = extensions::PEER_RESPONSE.find(&fields).and_then(|body| serde_json::from_slice(body).ok())?;
+        let batches = extensions::PEER_BATCHES.find(&fields)?.clone();
+        Some(PeerResponse { batches, ..response })
     }
 
     /// The offset up to which every other replica has compacted. 0 if any is unavailable.

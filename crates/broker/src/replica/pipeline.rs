@@ -1,4 +1,4 @@
-//! How Milena's brokers add pipelining (`engine/replica/pipeline`) to Fetch. A leader of an earlier release ignores all of it.
+//! How Milena's brokers add pipelining (`engine/replica/pipeline`) to Fetch.
 
 use std::time::Duration;
 
@@ -31,15 +31,10 @@ impl FetchMode {
     }
 }
 
-/// The fields of a response. The time for which the leader held the request also shows that the leader supports pipelining.
+/// The fields of a response. Only a follower of the previous release reads `INTERRUPTIBLE`.
 pub(crate) fn response_fields(held: Duration) -> Vec<RawTaggedField> {
     let micros = u64::try_from(held.as_micros()).unwrap_or(u64::MAX);
     vec![extensions::HELD_TIME.with(micros.to_be_bytes().to_vec()), extensions::INTERRUPTIBLE.with(Vec::new())]
-}
-
-/// Whether the leader answers a waiting fetch in either mode when the next request arrives.
-pub(crate) fn is_interruptible(fields: &[RawTaggedField]) -> bool {
-    extensions::INTERRUPTIBLE.find(fields).is_some()
 }
 
 pub(crate) fn held_in(fields: &[RawTaggedField]) -> Option<Duration> {

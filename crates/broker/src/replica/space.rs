@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use milena_config::broker::DISK_RESERVE_BYTES;
 use milena_engine::log::reserve::{InodeReserve, Pressure, Reserve};
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use super::Replicas;
@@ -172,7 +173,7 @@ impl Replicas {
             // The file system does not report a user's or a group's quota. Only the rest of the ballast is left.
             (pressure, shortage) = (Pressure::Copies, Some("quota"));
         }
-        *space.shortage.lock().unwrap_or_else(PoisonError::into_inner) = shortage;
+        *lock(&space.shortage) = shortage;
         space.pressure.set(pressure);
         if pressure != before {
             self.log_directories.set_full(directory, pressure > Pressure::None);

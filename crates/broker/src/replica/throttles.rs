@@ -1,7 +1,7 @@
 //! This broker's replication throttles: which replicas they apply to, and how many bytes are left.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::ArcSwapOption;
 use milena_config::throttle::Throttle as Side;
@@ -9,6 +9,7 @@ use milena_engine::journal::Key;
 use milena_engine::metadata::Image;
 use milena_engine::replica::throttle::Throttle;
 use milena_engine::types::{BrokerId, PartitionIndex};
+use milena_support::lock;
 
 use super::Replicas;
 use super::partition::Partition;
@@ -72,6 +73,6 @@ impl Throttles {
             Side::Leader => &self.leader,
             Side::Follower => &self.follower,
         };
-        throttle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(throttle)
     }
 }

@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use milena_engine::journal::Key;
 use milena_engine::types::BrokerId;
+use milena_support::lock;
 
 use super::route::Route;
 use crate::replica::partition::Partition;
@@ -37,7 +38,7 @@ impl Claim {
 
     /// Replaces what happens when the claim ends.
     pub(super) fn set_on_end(&self, hand_over: Option<HandOver>) {
-        *self.0.on_end.lock().unwrap_or_else(PoisonError::into_inner) = hand_over;
+        *lock(&self.0.on_end) = hand_over;
     }
 }
 

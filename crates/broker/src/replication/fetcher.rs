@@ -15,7 +15,7 @@
 //! With `milena.replication.interval.ms`, a fetcher in either mode keeps that interval between its requests while the responses are small.
 //!
 //! A new partition joins the open session. So that it does not wait for a parked fetch, the fetcher sends another request behind that one,
-//! which makes the leader answer it. With a leader before release 0.7.0, the fetcher reconnects instead.
+//! which makes the leader answer it.
 //!
 //! A fetcher without anything to fetch probes the leader with ApiVersions while another fetcher awaits its route (`lane`).
 //!
@@ -52,7 +52,7 @@ use super::slots::{Next, Slots, bytes_by_topic, error_name};
 use crate::controller::stall_timeout;
 use crate::observability::metrics::racks::Proximity;
 use crate::replica::Replicas;
-use crate::replica::pipeline::{FetchMode, held_in, is_interruptible};
+use crate::replica::pipeline::{FetchMode, held_in};
 use crate::replica::tier::Tier;
 use crate::replica::tier::transit::TransitError;
 use crate::runtime::compression::{self, Decompressor};
@@ -97,8 +97,6 @@ pub(super) struct Fetcher {
     has_added: bool,
     /// An ApiVersions request was sent as a probe or behind the fetch in flight, and its response has not been read.
     has_interrupted: bool,
-    /// As the leader's last response said.
-    is_interruptible: bool,
     /// A request is being prepared or written, or a response is being read from the object store. Cancelling that leaves the session and
     /// the connection in an unknown state.
     is_in_transfer: bool,
@@ -168,7 +166,6 @@ impl Fetcher {
             has_discarded: false,
             has_added: false,
             has_interrupted: false,
-            is_interruptible: false,
             is_in_transfer: false,
             owes_acknowledgement: false,
             written_due: None,
@@ -216,7 +213,7 @@ impl Fetcher {
         let is_new = self.slots.add(assigned);
         self.backoff = Backoff::default();
         self.has_added = true;
-        let can_interrupt = self.is_interruptible && self.connection.as_ref().is_some_and(|connection| !connection.needs_login());
+        let can_interrupt = self.connection.as_ref().is_some_and(|connection| !connection.needs_login());
         if !is_new || self.is_in_transfer || !(self.in_flight.is_empty() || can_interrupt) {
             self.reset();
         }
@@ -495,7 +492,6 @@ impl Fetcher {
         if response.error_code != 0 {
             return Err(FetchError::Refused(response.error_code));
         }
-        self.is_interruptible = is_interruptible(&response.unknown_tagged_fields);
         self.pace.on_response(request.sent_at, extensions::STORE_OFFER.find(&response.unknown_tagged_fields).is_some());
         // Without a known round trip, a fetcher stays in lock step.
         match held_in(&response.unknown_tagged_fields).filter(|_| self.route != Route::Store) {

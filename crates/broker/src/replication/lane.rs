@@ -4,9 +4,10 @@
 //! established ones work, so a partition leaves its route only for one on which the leader has answered. Until then its fetcher *awaits* the
 //! other route, whose own fetcher connects and probes the leader.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::types::BrokerId;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use super::route::Route;
@@ -110,7 +111,7 @@ impl Lane {
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared)
     }
 }
 

@@ -1,13 +1,14 @@
 //! The way that a partition's records take from its leader. Each route has its own fetchers and connections, so that a light partition
 //! waits neither behind a backlog nor for the object store.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_engine::disk::Writer;
 use milena_engine::replica::bulk::BulkTopics;
 use milena_engine::replica::transit::DEADLINE;
 use milena_engine::types::{Monotonic, TopicId};
+use milena_support::lock;
 
 use super::lane::{Lane, States};
 use crate::observability::metrics::racks::Proximity;
@@ -61,7 +62,7 @@ impl Router {
     }
 
     fn lock(&self) -> MutexGuard<'_, BulkTopics> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

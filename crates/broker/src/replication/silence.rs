@@ -4,12 +4,13 @@
 //! Time is counted in ticks of this task, not read from the clock. So a broker that was itself frozen or starved of CPU suspects nobody.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use milena_config::broker::PEER_STALL_TIMEOUT_MS;
 use milena_engine::metadata::{Evidence, Suspicion};
 use milena_engine::types::BrokerId;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use crate::cluster::NodeContext;
@@ -65,7 +66,7 @@ impl Silence {
 
     /// `epoch` is `None` while the leader is fenced. A wait for one incarnation says nothing about the next.
     fn tick(&self, epoch: Option<i64>, limit: u32) -> Option<Suspicion> {
-        let is_same = std::mem::replace(&mut *self.epoch.lock().unwrap_or_else(PoisonError::into_inner), epoch) == epoch && epoch.is_some();
+        let is_same = std::mem::replace(&mut *lock(&self.epoch), epoch) == epoch && epoch.is_some();
         let next = |ticks: u32| (ticks > 0).then_some(if is_same { ticks.saturating_add(1) } else { 1 });
         let ticks = self.ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok()?;
         let evidence = if self.is_unreachable.load(Ordering::Relaxed) { Evidence::Unreachable } else { Evidence::Silent };
@@ -84,7 +85,7 @@ impl Silences {
             idle_ticks: AtomicU32::new(u32::MAX),
             epoch: Mutex::default(),
         });
-        self.fetchers.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&silence));
+        lock(&self.fetchers).push(Arc::downgrade(&silence));
         self.added.notify_one();
         silence
     }
@@ -118,7 +119,7 @@ impl Silences {
     }
 
     fn is_responding(&self, leader: BrokerId, ticks: u32) -> bool {
-        let fetchers = self.fetchers.lock().unwrap_or_else(PoisonError::into_inner);
+        let fetchers = lock(&self.fetchers);
         fetchers.iter().filter_map(Weak::upgrade).any(|it| it.leader == leader && it.idle_ticks.load(Ordering::Relaxed) <= ticks)
     }
 
@@ -126,7 +127,7 @@ impl Silences {
         loop {
             node.os.clock.sleep(TICK).await;
             let (image, mut suspicions) = (node.image(), Vec::new());
-            self.fetchers.lock().unwrap_or_else(PoisonError::into_inner).retain(|fetcher| {
+            lock(&self.fetchers).retain(|fetcher| {
                 let Some(silence) = fetcher.upgrade() else { return false };
                 let epoch = image.broker(silence.leader).filter(|leader| !leader.fenced).map(|leader| leader.epoch);
                 suspicions.extend(silence.tick(epoch, limit));

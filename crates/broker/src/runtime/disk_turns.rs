@@ -4,12 +4,13 @@
 //! A simulation has one thread, so its disk is idle whenever it asks, and it never waits.
 
 use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_engine::disk::{PIECE_BYTES, Share, Work};
 use milena_engine::types::Monotonic;
 use milena_os::clock::Clock;
+use milena_support::lock;
 
 /// A waiting thread reports this often that it does not hang.
 const SIGN_OF_LIFE: Duration = Duration::from_millis(100);
@@ -49,11 +50,11 @@ impl DiskTurns {
     }
 
     pub(crate) fn share(&self) -> MutexGuard<'_, Share<SyncSender<usize>>> {
-        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.share)
     }
 
     pub(crate) fn totals(&self) -> MutexGuard<'_, [Totals; Work::ALL.len()]> {
-        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.totals)
     }
 
     fn now(&self) -> Monotonic {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use milena_engine::metadata::{Delta, Image};
 use milena_engine::types::Offset;
+use milena_support::lock;
 
 use crate::runtime::watch;
 
@@ -55,7 +56,7 @@ impl Published {
 
     /// From now on `subscriber` is called with every change; at once with everything that there is, as one.
     pub fn subscribe(&self, mut subscriber: Subscriber) {
-        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = lock(&self.subscribers);
         let image = self.image();
         let whole = Delta::whole(&image);
         if !whole.is_empty() {
@@ -69,7 +70,7 @@ impl Published {
         let image = Arc::new(image);
         let offset = image.offset();
         // Held throughout, so that nobody subscribes between the image and the calls and misses or doubles a change.
-        let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut subscribers = lock(&self.subscribers);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&image);
         self.generation.fetch_add(1, Ordering::Release);
         if !delta.is_empty() {

@@ -1,7 +1,9 @@
 //! Lets one of many callers act per interval, without a timer.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
+
+use milena_support::lock;
 
 #[derive(Debug, Default)]
 pub(crate) struct Interval(Mutex<Duration>);
@@ -9,7 +11,7 @@ pub(crate) struct Interval(Mutex<Duration>);
 impl Interval {
     /// Returns `true` if `length` has passed since it last did. `now` is monotonic.
     pub(crate) fn claim(&self, now: Duration, length: Duration) -> bool {
-        let mut next = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = lock(&self.0);
         let is_due = now >= *next;
         if is_due {
             *next = now + length;
@@ -19,6 +21,6 @@ impl Interval {
 
     /// Makes the next claim succeed.
     pub(crate) fn reset(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Duration::ZERO;
+        *lock(&self.0) = Duration::ZERO;
     }
 }

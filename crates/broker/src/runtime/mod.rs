@@ -18,7 +18,7 @@ pub(crate) mod reachability;
 pub mod refusal;
 pub(crate) mod resolver;
 pub(crate) mod security;
-pub(crate) mod shutdown;
+pub mod shutdown;
 pub(crate) mod tls;
 pub(crate) mod transport;
 pub mod waiters;

@@ -6,8 +6,8 @@ use std::future::ready;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use milena_admin::health::{BrokenLink, FailedLookup};
 use milena_engine::types::BrokerId;
+use milena_reports::health::{BrokenLink, FailedLookup};
 
 use super::dial::{LastAddresses, dial};
 use super::peer::Address;
@@ -49,9 +49,7 @@ pub(crate) async fn test(resolver: &Resolver, node: BrokerId, address: &Address,
 /// The names of these nodes that no longer resolve. Connections hide that until a restart, because they use the last addresses.
 pub(crate) async fn failed_lookups(resolver: &Resolver, nodes: Vec<(BrokerId, Option<Address>)>) -> Vec<FailedLookup> {
     let lookups = nodes.into_iter().map(|(node, address)| async move {
-        let mut failed = FailedLookup::default();
-        failed.node = node.get();
-        failed.host = address?.host;
+        let mut failed = FailedLookup { node: node.get(), host: address?.host, ..FailedLookup::default() };
         failed.reason = resolver.failure(&failed.host, STAGGER).await?;
         Some(failed)
     });

@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_os::Os;
 use milena_support::Limiter;
+use milena_support::lock;
 
 use super::watch;
 
@@ -104,7 +105,7 @@ impl Resolver {
     /// Starts a lookup of `host`, unless one is in flight.
     pub(super) fn refresh(&self, host: &str) -> Arc<Name> {
         let name = {
-            let mut names = self.0.names.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut names = lock(&self.0.names);
             if names.len() >= NAMES_MAX && !names.contains_key(host) {
                 names.retain(|_, name| Arc::strong_count(name) > 1);
             }
@@ -123,7 +124,7 @@ impl Resolver {
     }
 
     fn known(&self, host: &str) -> Option<Known> {
-        let name = Arc::clone(self.0.names.lock().unwrap_or_else(PoisonError::into_inner).get(host)?);
+        let name = Arc::clone(lock(&self.0.names).get(host)?);
         Some(name.borrow().clone())
     }
 }

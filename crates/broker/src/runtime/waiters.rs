@@ -3,10 +3,11 @@
 //! A connection (or a coordinator shard) registers once and keeps its number; being woken only means "look again", so a wake-up
 //! too many does no harm and none is lost: `Notify` keeps one permit.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::Wake;
 
 use milena_engine::types::Waiter;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 /// Wakes one task.
@@ -34,7 +35,7 @@ impl Signal {
 
     /// Moves the labels that were left since the last call to the end of `labels`.
     pub(crate) fn take_labels(&self, labels: &mut Vec<u32>) {
-        labels.append(&mut self.labels.lock().unwrap_or_else(PoisonError::into_inner));
+        labels.append(&mut lock(&self.labels));
     }
 }
 
@@ -60,7 +61,7 @@ pub struct Waiters {
 impl Waiters {
     /// Takes a number for `signal` until `Registration` is dropped.
     pub fn register(self: &Arc<Self>, signal: Arc<Signal>) -> Registration {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = lock(&self.slots);
         let place = slots.free.pop().unwrap_or_else(|| {
             slots.slots.push(None);
             slots.slots.len() - 1
@@ -76,12 +77,12 @@ impl Waiters {
         if woken.is_empty() {
             return;
         }
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = lock(&self.slots);
         for waiter in woken {
             let (label, place) = ((waiter.0 >> u32::BITS) as u32, waiter.0 as u32 as usize);
             if let Some(Some(signal)) = slots.slots.get(place) {
                 if let Some(label) = label.checked_sub(1) {
-                    signal.labels.lock().unwrap_or_else(PoisonError::into_inner).push(label);
+                    lock(&signal.labels).push(label);
                 }
                 signal.raise();
             }
@@ -90,7 +91,7 @@ impl Waiters {
 
     /// Wakes everybody who is there.
     pub fn wake_all(&self) {
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = lock(&self.slots);
         slots.slots.iter().flatten().for_each(|signal| signal.raise());
     }
 }
@@ -110,7 +111,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut slots = self.waiters.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = lock(&self.waiters.slots);
         let place = usize::try_from(self.waiter.0).unwrap_or(usize::MAX);
         if let Some(slot) = slots.slots.get_mut(place) {
             *slot = None;

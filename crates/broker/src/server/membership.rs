@@ -5,11 +5,12 @@
 //! complete from the start, so it registers once, unfenced, after opening its partitions.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_engine::metadata::{ConfigKind, Delta, Image, LogPosition, WantedState};
 use milena_engine::types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
+use milena_support::lock;
 use tokio::task::JoinSet;
 
 use super::{StartError, cluster_events};
@@ -109,7 +110,7 @@ impl Membership {
         let (weak, leaderless) = (Arc::downgrade(node), Arc::clone(&self.leaderless));
         node.cluster.published.subscribe(Box::new(move |image, delta| {
             let Some(node) = weak.upgrade() else { return };
-            let has_news = track_leaderless(&mut leaderless.lock().unwrap_or_else(PoisonError::into_inner), node.id(), image, delta);
+            let has_news = track_leaderless(&mut lock(&leaderless), node.id(), image, delta);
             // The broker's options say whether it is cordoned.
             let options_changed = delta.configs.iter().any(|resource| resource.kind == ConfigKind::Broker);
             if has_news || options_changed || !delta.brokers.is_empty() {
@@ -150,7 +151,7 @@ fn track_leaderless(leaderless: &mut Leaderless, node: BrokerId, image: &Image, 
 }
 
 fn positions(replicas: &Replicas, leaderless: &Mutex<Leaderless>) -> Vec<LogPosition> {
-    let leaderless = leaderless.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let leaderless = lock(leaderless).clone();
     let hosted = replicas.partitions.hosted();
     let position = |((topic_id, index), leader_epoch)| {
         let topic = hosted.by_id(topic_id)?;

@@ -1,45 +1,38 @@
 //! Keeps a release from starting on a node that uses a feature which the release lacks (`engine/metadata/gates`).
 //!
-//! The `meta.properties` of the metadata directory lists the features, and has a version that every earlier release refuses before it
-//! changes anything:
+//! The `meta.properties` of the metadata directory lists the features. It also has a version that Kafka refuses before it changes anything:
 //!
 //! ```text
 //! version=2 (needs a later release of Milena; do not edit or restore this file)
 //! milena.features=milena.link.version:1,milena.tier.version:1
 //! ```
 //!
-//! The remark is part of the value because earlier releases print that value, and then advise restoring the file. The list only grows,
-//! since a node that starts sees older metadata first.
+//! The remark is part of the value because a program that refuses the version prints it. The list only grows, since a node that starts
+//! sees older metadata first.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
-use milena_engine::metadata::{ConfigKind, GATES, Gate, Image};
-use milena_engine::types::BrokerId;
+use milena_engine::metadata::{GATES, Gate, Image};
 use milena_os::Os;
 use milena_os::disk::Disk;
 
-use crate::controller::store::stored_image;
 use crate::runtime::image::Published;
-use crate::startup::lifecycle::{self, HomeError, META};
+use crate::startup::lifecycle::{HomeError, META};
 
 pub(super) const VERSION: &str = "2";
 const REMARK: &str = "(needs a later release of Milena; do not edit or restore this file)";
 const FEATURES: &str = "milena.features";
-/// These releases refuse any marked node. Later ones read the list themselves.
-const RELEASES_WITHOUT_MARKS: [&str; 2] = ["0.2.0", "0.3.0"];
 
 /// The level of each feature that a release must have, by name.
 type Required = BTreeMap<String, i16>;
 
 fn required_by(image: &Image) -> Required {
     // A later release may have finalized a level that this one does not know.
-    let finalized = image.features().filter(|(name, _)| name.starts_with("milena."));
     let mut required = Required::new();
-    raise(&mut required, finalized.chain(image.gates_in_use().map(|gate| (gate.feature, gate.level))));
+    raise(&mut required, image.features().filter(|(name, _)| name.starts_with("milena.")));
     required
 }
 
@@ -114,8 +107,7 @@ pub(crate) fn follow(os: &Os, directory: &Path, published: &Published) {
     let (disk, path) = (os.disk.clone(), directory.join(META));
     let (mut marked, mut has_failed) = (Required::new(), false);
     published.subscribe(Box::new(move |image, delta| {
-        let may_change = delta.features || delta.configs.iter().any(|resource| resource.kind == ConfigKind::Topic);
-        if !may_change && !has_failed {
+        if !delta.features && !has_failed {
             return;
         }
         let needed = required_by(image);
@@ -134,55 +126,25 @@ pub(crate) fn follow(os: &Os, directory: &Path, published: &Published) {
     }));
 }
 
-/// Why a node cannot be prepared for an earlier release.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DowngradeError {
-    #[error("release {release} lacks {title}, which this node has used, and could lose its records; nothing was changed")]
-    Lacks { release: String, title: String },
-    #[error("{} is not formatted", path.display())]
-    NotFormatted { path: PathBuf },
-    #[error(transparent)]
-    Home(#[from] HomeError),
-}
-
-/// Lets `release` start on a stopped node, if it has every feature that the node has used. Returns whether the node barred it.
-///
-/// The next start of this release marks the node again.
-pub fn allow_downgrade(os: &Os, config: &BrokerConfig, release: &str) -> Result<bool, DowngradeError> {
-    // Release 0.4.0 knew 0.3.0 only by its commit.
-    let release = if release == "afcace05" { "0.3.0" } else { release };
-    let directory = &config.metadata_log_dir;
-    if lifecycle::read_meta(os, directory, BrokerId(config.node_id))?.is_none() {
-        return Err(DowngradeError::NotFormatted { path: directory.clone() });
+/// Removes the list from the file at `path`. Returns whether it had one.
+pub(super) fn unmark(disk: &Disk, path: &Path) -> io::Result<bool> {
+    let bytes = disk.read(path)?;
+    let is_marked = Properties::parse(&bytes).map_err(io::Error::other)?.get(FEATURES).is_some();
+    if is_marked {
+        rewrite(disk, path, &bytes, &Required::new())?;
     }
-    let _lock = os.disk.lock(directory).map_err(HomeError::from)?;
-    let path = directory.join(META);
-    let failed = |source| HomeError::Io { path: path.clone(), source };
-    let bytes = os.disk.read(&path).map_err(failed)?;
-    let properties = Properties::parse(&bytes).map_err(|error| failed(io::Error::other(error)))?;
-    let marked = listed(&properties).map_err(|reason| HomeError::Meta { path: path.clone(), reason })?;
-    // An earlier release may have used a feature without marking the node.
-    let mut required = required_by(&stored_image(os, directory).map_err(HomeError::from)?);
-    raise(&mut required, marked.iter().map(|(name, level)| (name.as_str(), *level)));
-    for (name, level) in &required {
-        let gate = gate_of(name, *level);
-        if !gate.is_some_and(|gate| gate.is_in(release)) {
-            let title = gate.map_or_else(|| format!("{name} {level}"), |gate| gate.title.to_owned());
-            return Err(DowngradeError::Lacks { release: release.to_owned(), title });
-        }
-    }
-    let is_barred = !marked.is_empty() && RELEASES_WITHOUT_MARKS.contains(&release);
-    if is_barred {
-        rewrite(&os.disk, &path, &bytes, &Required::new()).map_err(failed)?;
-    }
-    Ok(is_barred)
+    Ok(is_marked)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
+    use milena_config::BrokerConfig;
+    use milena_engine::types::BrokerId;
+
     use super::*;
-    use crate::startup::lifecycle::Home;
+    use crate::startup::lifecycle::{self, Home};
 
     fn formatted() -> (Os, BrokerConfig, PathBuf) {
         let (os, config) = (Os::in_memory(), BrokerConfig::default());
@@ -196,22 +158,18 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_lifted_only_for_a_release_with_the_feature() {
+    fn a_marked_node_opens_and_the_mark_can_be_removed() {
         for gate in GATES {
             let (os, config, path) = formatted();
             let cluster_id = property(&os, &path, "cluster.id");
             mark(&os.disk, &path, &[(gate.feature.to_owned(), gate.level)].into()).unwrap();
-            assert!(!["0", "1"].contains(&property(&os, &path, "version").as_str()), "earlier releases accept only these");
+            assert!(!["0", "1"].contains(&property(&os, &path, "version").as_str()), "Kafka accepts only these");
             let home = Home::open(&os, &config).unwrap();
             assert_eq!(home.cluster_id, cluster_id);
             drop(home);
-            assert!(matches!(allow_downgrade(&os, &config, "0.2.0"), Err(DowngradeError::Lacks { .. })));
-            assert_eq!(allow_downgrade(&os, &config, "0.4.0").ok(), gate.is_in("0.4.0").then_some(false));
-            assert_ne!(property(&os, &path, "version"), "1", "0.4.0 reads the mark, which still bars the releases before it");
-            let has_it = gate.is_in("0.3.0");
-            assert_eq!(allow_downgrade(&os, &config, "afcace05").ok(), has_it.then_some(true));
-            assert_eq!(allow_downgrade(&os, &config, "0.3.0").ok(), has_it.then_some(false));
-            assert_eq!(property(&os, &path, "version") == "1", has_it);
+            assert!(unmark(&os.disk, &path).unwrap());
+            assert_eq!(property(&os, &path, "version"), "1");
+            assert!(!unmark(&os.disk, &path).unwrap());
         }
     }
 

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use milena_config::properties::Properties;
+use milena_config::releases;
 use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::adoption::Carried;
-use milena_engine::metadata::{Record, SUPPORTED_FEATURES, ScramCredential, ScramUser, releases};
+use milena_engine::metadata::{Record, SUPPORTED_FEATURES, ScramCredential, ScramUser};
 use milena_engine::types::BrokerId;
 use milena_os::Os;
 use milena_support::CollectByInsert;
@@ -17,7 +18,7 @@ use milena_support::CollectByInsert;
 use crate::controller::store::Bootstrap;
 use crate::runtime::peer::Address;
 use crate::startup::adoption;
-pub use crate::startup::barrier::{DowngradeError, allow_downgrade};
+pub use crate::startup::back_to_kafka::{KafkaObstacle, allow_kafka};
 use crate::startup::lifecycle::{self, HomeError, META, NewLog};
 pub use crate::startup::lost_quorum::{Recovery, recover_quorum};
 

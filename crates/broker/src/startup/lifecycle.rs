@@ -35,6 +35,7 @@ use crate::startup::adoption::{self, AdoptError, Place, Whose};
 use crate::startup::barrier;
 
 pub(crate) const META: &str = "meta.properties";
+pub(super) const JOURNAL_PREFIX: &str = "milena-journal.";
 const CLEAN_STOP: &str = ".kafka_cleanshutdown";
 const UNREGISTERED: &str = ".milena_unregistered";
 
@@ -395,7 +396,7 @@ fn check_empty(os: &Os, path: &Path) -> Result<(), HomeError> {
 
 /// Whether Milena or Kafka gives this name to data. An interrupted format may leave an empty metadata directory.
 fn is_log_data(name: &str) -> bool {
-    const OWN_PREFIXES: [&str; 2] = ["milena-journal.", "milena-set-aside"];
+    const OWN_PREFIXES: [&str; 2] = [JOURNAL_PREFIX, "milena-set-aside"];
     // `.Trash-1000` is a desktop's trash.
     let is_partition = name.rsplit_once('-').is_some_and(|(topic, suffix)| {
         topic != ".Trash" && (suffix.parse::<u32>().is_ok() || matches!(suffix, "delete" | "future" | "stray" | "checkpoint"))

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_broker::cluster::forward::Patience;
 use milena_broker::controller::ControllerError;
-use milena_broker::forward::Patience;
 use milena_os::Os;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments_request::{
@@ -60,7 +60,7 @@ async fn a_stop_returns_when_the_controller_has_ended_too() {
     let (server, _client) = broker(&Os::in_memory(), &[]).await;
     let broker = Arc::clone(server.broker());
     server.shutdown(Duration::from_secs(10)).await;
-    let asked = broker.cluster.forward.delete_topics(vec![], Patience::Endless).await;
+    let asked = broker.node.cluster.forward.delete_topics(vec![], Patience::Endless).await;
     assert_eq!(asked, Err(ControllerError::NotController));
 }
 

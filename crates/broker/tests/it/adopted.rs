@@ -6,8 +6,10 @@ use std::fmt::Write as _;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use milena_broker::disk::log_directory::{Opened, PARTITION_METADATA};
-use milena_broker::disk::{Located, LogDirectories};
+use milena_broker::log::Located;
+use milena_broker::log::names::PARTITION_METADATA;
+use milena_broker::replica::log_dirs::LogDirectories;
+use milena_broker::replica::log_dirs::Opened;
 use milena_engine::log::{Ask, FileKind, LogOptions};
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId};
 use milena_os::disk::sim::{Faults, SimDisk};

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use milena_broker::adoption::preview;
-use milena_broker::lifecycle::Home;
 use milena_broker::server::Server;
+use milena_broker::startup::adoption::preview;
+use milena_broker::startup::lifecycle::Home;
 use milena_config::BrokerConfig;
 use milena_engine::metadata::{DirectoryId, ScramMechanism};
 use milena_engine::types::{BrokerId, PartitionIndex};
@@ -69,7 +69,7 @@ async fn a_cleanly_stopped_kafka_is_served_whole() {
     assert_known(&server, &mut client).await;
     let values = fetch(&mut client, "orders", 0, 272).await;
     assert_eq!(values, BTreeMap::from([(272, "from here".to_owned())]), "the next life goes on");
-    let epoch = server.broker().cluster.broker_epoch().expect("registered");
+    let epoch = server.broker().node.cluster.broker_epoch().expect("registered");
     assert!(epoch > 218 + 1, "a broker's epoch rises above what it had in Kafka: {epoch}");
 }
 
@@ -151,7 +151,7 @@ async fn start(os: &Os) -> (Server, Client) {
 }
 
 fn leader_epoch(server: &Server) -> i32 {
-    server.broker().image().partition("orders", PartitionIndex(0)).expect("there").leader_epoch.get()
+    server.broker().node.image().partition("orders", PartitionIndex(0)).expect("there").leader_epoch.get()
 }
 
 /// Every record that Kafka's dump tool lists comes through the wire, and nothing else; groups have their offsets.
@@ -235,7 +235,7 @@ pub(crate) async fn committed(client: &mut Client, group: &str) -> BTreeMap<(Str
 
 /// What Kafka's metadata said is told.
 async fn assert_known(server: &Server, client: &mut Client) {
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     let topics: Vec<_> = image.topics_with_held().map(|topic| (topic.name.to_string(), topic.partitions.size())).collect();
     let expected = [
         ("__consumer_offsets", 1),
@@ -559,7 +559,7 @@ async fn a_kafka_of_3_3_is_served() {
     old_kafka(&os.disk);
     let (server, mut client) = start(&os).await;
     assert_eq!(fetch(&mut client, "old", 0, 0).await, BTreeMap::from([(0, "kept".to_owned())]));
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     assert_eq!(image.feature_level("metadata.version"), 7);
     let partition = image.partition("old", PartitionIndex(0)).expect("there");
     assert!(partition.directories[0] != DirectoryId::UNASSIGNED && partition.leader == Some(BrokerId(1)));
@@ -628,8 +628,8 @@ async fn a_kafka_that_never_started_lends_its_name_and_levels() {
         os.disk.write_atomically(&path, &sample.disk.read(&path).unwrap()).unwrap();
     }
     let (server, mut client) = start(&os).await;
-    assert_eq!(server.broker().cluster.id, "uk9OE6dRR0G92CMWESxdcA");
-    assert_eq!(server.broker().image().features().collect::<Vec<_>>(), LEVELS);
+    assert_eq!(server.broker().node.cluster.id, "uk9OE6dRR0G92CMWESxdcA");
+    assert_eq!(server.broker().node.image().features().collect::<Vec<_>>(), LEVELS);
     crate::door::create(&mut client, "new", 1, &[]).await;
     assert!(!os.disk.exists(&Path::new("/data").join(KEPT)).unwrap(), "there was nothing to keep");
 }

@@ -22,7 +22,7 @@ fn repair_is_throttled_survives_a_failover_and_leaves_no_throttle() {
         }
         let added = cluster.add_broker(&[]).await;
         cluster.kill(4).await;
-        let image = |cluster: &TestCluster| cluster.inspect(5, |server| server.broker().image()).unwrap();
+        let image = |cluster: &TestCluster| cluster.inspect(5, |server| server.broker().node.image()).unwrap();
         cluster.wait_for("the repair", async || image(&cluster).balancer_moves().pop()).await;
         let began = cluster.os().clock.monotonic();
         for controller in 1..=3 {

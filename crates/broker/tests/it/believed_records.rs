@@ -163,11 +163,11 @@ async fn a_broken_batch_harms_nobody_else() {
     os.clock.sleep(Duration::from_secs(2)).await;
     produce(&mut client, "one", batches::of_keys(os.clock.now().0, &[(b"a", Some(b"2"))])).await;
     os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!(server.broker().cleaner.left_alone(), 1);
+    assert_eq!(server.broker().maintenance.cleaner.left_alone(), 1);
     server.shutdown(Duration::from_secs(10)).await;
 
     let (server, mut client) = broker(&os, &options).await;
     assert_eq!(produce(&mut client, "one", batches::of_keys(now, &[(b"a", Some(b"3"))])).await, 3);
-    assert_eq!(server.broker().metrics.disk_errors.get(), 0);
+    assert_eq!(server.broker().node.metrics.disk_errors.get(), 0);
     server.shutdown(Duration::from_secs(10)).await;
 }

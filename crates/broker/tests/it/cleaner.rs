@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_broker::context::Stop;
+use milena_broker::runtime::shutdown::Stop;
 use milena_broker::server::Server;
 use milena_os::Os;
 use milena_os::disk::OpenOptions;
@@ -21,7 +21,7 @@ async fn broker(os: &Os, options: &[(&str, &str)]) -> (Server, Client) {
 /// Partitions that were compacted, that are being compacted, that are left alone.
 fn cleaner(server: &Server) -> (u64, usize, usize) {
     let broker = server.broker();
-    (broker.metrics.cleaner_pass_time.count(), broker.cleaner.in_work(), broker.cleaner.left_alone())
+    (broker.node.metrics.cleaner_pass_time.count(), broker.maintenance.cleaner.in_work(), broker.maintenance.cleaner.left_alone())
 }
 
 async fn unlimited(client: &mut Client) {
@@ -70,7 +70,7 @@ async fn a_pass_that_is_given_up_is_none() {
     delete_topic(&mut client, "a").await;
     unlimited(&mut client).await;
     os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!((cleaner(&server), server.broker().metrics.disk_errors.get()), ((0, 0, 0), 0));
+    assert_eq!((cleaner(&server), server.broker().node.metrics.disk_errors.get()), ((0, 0, 0), 0));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -95,8 +95,8 @@ async fn a_sync_that_fails_puts_the_directory_in_doubt() {
     fill(&mut client, &os, "a", 3).await;
     os.sim_disk().expect("simulated").fail_next(Operation::Sync);
     os.clock.sleep(Duration::from_secs(2)).await;
-    assert_eq!((cleaner(&server), server.broker().metrics.disk_errors.get()), ((0, 0, 0), 1));
-    assert!(matches!(server.broker().stopping.word(), Some(Stop::Failed(_))));
+    assert_eq!((cleaner(&server), server.broker().node.metrics.disk_errors.get()), ((0, 0, 0), 1));
+    assert!(matches!(server.broker().node.stopping.word(), Some(Stop::Failed(_))));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -105,7 +105,7 @@ async fn what_is_left_alone_and_deleted_is_forgotten() {
     let os = Os::simulated(17);
     let (server, mut client) = broker(&os, &[("milena.undelete.ms", "0")]).await;
     fill(&mut client, &os, "bad", 1).await;
-    let segment = server.broker().config.log_dirs[0].join("bad-0/00000000000000000000.log");
+    let segment = server.broker().node.config.log_dirs[0].join("bad-0/00000000000000000000.log");
     os.disk.open(&segment, OpenOptions::READ_WRITE).expect("there").write_all_at(65, b"?").expect("memory");
     os.clock.sleep(Duration::from_secs(1)).await;
     assert_eq!(cleaner(&server), (0, 0, 1));

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::cleaner::pass::{Pass, PassError, Progress};
-use milena_broker::disk::compacted::Placed;
-use milena_broker::disk::log_directory::Opened;
-use milena_broker::disk::{LogDirectories, PartitionFiles, Standing};
+use milena_broker::log::PartitionFiles;
+use milena_broker::log::compacted::Placed;
+use milena_broker::maintenance::cleaner::pass::{Pass, PassError, Progress};
+use milena_broker::replica::log_dirs::Opened;
+use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_broker::server::Server;
 use milena_engine::log::compact::KeyMemory;
 use milena_engine::log::{Ask, Effects, LogOptions};
@@ -94,8 +95,8 @@ async fn the_last_record_of_each_key_is_left_and_everything_goes_on() {
     assert_eq!(produce(&mut client, "profiles", batches::of_keys(wall(), &[(b"d", Some(b"1"))])).await, 6);
     os.clock.sleep(Duration::from_secs(1)).await;
     assert_eq!(seen(&read(&mut client, "profiles", 0, 7).await).iter().map(|record| record.0).collect::<Vec<_>>(), [2, 5, 6]);
-    assert!(server.broker().metrics.cleaner_pass_time.count() >= 2);
-    let folder = server.broker().config.log_dirs[0].clone();
+    assert!(server.broker().node.metrics.cleaner_pass_time.count() >= 2);
+    let folder = server.broker().node.config.log_dirs[0].clone();
     let checkpoint = os.disk.read(&folder.join("cleaner-offset-checkpoint")).expect("written");
     assert_eq!(String::from_utf8_lossy(&checkpoint), "0\n1\nprofiles 0 6\n");
     server.shutdown(Duration::from_secs(10)).await;
@@ -123,7 +124,7 @@ async fn fill(client: &mut Client, topic: &str, now: i64) {
 
 /// Threads, and partitions that they have in work.
 fn cleaner(server: &Server) -> (usize, usize) {
-    let cleaner = &server.broker().cleaner;
+    let cleaner = &server.broker().maintenance.cleaner;
     (cleaner.threads(), cleaner.in_work())
 }
 
@@ -150,13 +151,13 @@ async fn threads_rate_and_pause_change_while_it_runs() {
     // At one byte a second a pass takes months.
     assert_eq!(cleaner(&server), (2, 2));
     os.clock.sleep(Duration::from_secs(60)).await;
-    assert_eq!((cleaner(&server), server.broker().metrics.cleaner_pass_time.count()), ((2, 2), 0));
+    assert_eq!((cleaner(&server), server.broker().node.metrics.cleaner_pass_time.count()), ((2, 2), 0));
     set(&mut client, "log.cleaner.threads", "1").await;
     os.clock.sleep(Duration::from_secs(1)).await;
     assert_eq!(cleaner(&server), (2, 2), "what it has begun it ends");
     set(&mut client, "log.cleaner.io.max.bytes.per.second", "1e12").await;
     os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!((cleaner(&server), server.broker().metrics.cleaner_pass_time.count()), ((1, 0), 3));
+    assert_eq!((cleaner(&server), server.broker().node.metrics.cleaner_pass_time.count()), ((1, 0), 3));
     for topic in topics {
         assert_eq!(seen(&read(&mut client, topic, 0, 11).await).len(), 2, "{topic}");
     }
@@ -186,7 +187,7 @@ async fn a_pass_waits_for_memory_that_another_has() {
     assert_eq!(cleaner(&server), (2, 1));
     set(&mut client, "log.cleaner.io.max.bytes.per.second", "1e12").await;
     os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!((cleaner(&server), server.broker().metrics.cleaner_pass_time.count()), ((2, 0), 2));
+    assert_eq!((cleaner(&server), server.broker().node.metrics.cleaner_pass_time.count()), ((2, 0), 2));
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -202,7 +203,7 @@ async fn a_damaged_partition_is_left_alone_and_others_go_on() {
         produce(&mut client, topic, batches::of_keys(wall(), &[(b"a", Some(b"1"))])).await;
         produce(&mut client, topic, batches::of_keys(wall(), &[(b"a", Some(b"2"))])).await;
     }
-    let segment = server.broker().config.log_dirs[0].join("bad-0/00000000000000000000.log");
+    let segment = server.broker().node.config.log_dirs[0].join("bad-0/00000000000000000000.log");
     let file = os.disk.open(&segment, OpenOptions::READ_WRITE).expect("there");
     file.write_all_at(65, b"?").expect("memory");
     os.clock.sleep(Duration::from_secs(2)).await;
@@ -211,7 +212,7 @@ async fn a_damaged_partition_is_left_alone_and_others_go_on() {
     }
     os.clock.sleep(Duration::from_secs(2)).await;
     assert_eq!(seen(&read(&mut client, "good", 0, 3).await).len(), 2);
-    assert_eq!(server.broker().cleaner.left_alone(), 1);
+    assert_eq!(server.broker().maintenance.cleaner.left_alone(), 1);
     let refused = client.call(&requests::fetch("bad", 0, 1 << 20), 12).await.expect("answered");
     assert_eq!(refused.responses[0].partitions[0].error_code, milena_protocol::ErrorCode::CorruptMessage as i16);
     assert_eq!(produce(&mut client, "bad", batches::of_keys(wall(), &[(b"c", Some(b"1"))])).await, 3);
@@ -308,9 +309,9 @@ impl World {
         while from < log.end() {
             let search = log.read(Ask { from, up_to: log.end(), max_bytes: 300, at_least_one: true }).expect("within");
             match files.find(search).expect("readable") {
-                milena_broker::disk::Located::Nothing => break,
-                milena_broker::disk::Located::NextSegment(next) => from = next,
-                milena_broker::disk::Located::Slice(slice) => {
+                milena_broker::log::Located::Nothing => break,
+                milena_broker::log::Located::NextSegment(next) => from = next,
+                milena_broker::log::Located::Slice(slice) => {
                     files.read(&slice, &mut bytes).expect("readable");
                     found.extend(batches::read_bytes(&bytes).expect("sound").into_iter().filter(|record| record.offset >= from.get()));
                     let last = milena_protocol::batch::batches(&bytes).map_while(Result::ok).last().expect("whole").last_offset();

@@ -72,7 +72,7 @@ async fn a_topics_options_reach_its_partitions_at_once_and_outlive_the_broker() 
     let os = Os::in_memory();
     let (server, mut client) = broker(&os, &[]).await;
     create(&mut client, "orders", 2, &[]).await;
-    let hosted = |server: &Server| server.broker().partitions.hosted().by_name("orders").cloned().expect("hosted");
+    let hosted = |server: &Server| server.broker().replicas.partitions.hosted().by_name("orders").cloned().expect("hosted");
     let segment_bytes = |server: &Server| hosted(server).config().segment_bytes;
     assert_eq!(segment_bytes(&server), 1 << 30);
     assert_eq!(set(&mut client, TOPIC, "orders", "segment.bytes", "2000000").await, 0);
@@ -276,8 +276,10 @@ async fn a_topic_grows_live() {
         let topic = CreatePartitionsTopic { name: "orders".to_owned(), count, assignments, ..CreatePartitionsTopic::default() };
         CreatePartitionsRequest { topics: vec![topic], timeout_ms: 10_000, ..CreatePartitionsRequest::default() }
     };
-    let hosted = |server: &Server| server.broker().partitions.hosted().by_name("orders").map_or(0, |topic| topic.partitions().count());
-    let before = server.broker().partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(0)).cloned());
+    let hosted =
+        |server: &Server| server.broker().replicas.partitions.hosted().by_name("orders").map_or(0, |topic| topic.partitions().count());
+    let before =
+        server.broker().replicas.partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(0)).cloned());
     for (request, code, count) in [
         (CreatePartitionsRequest { validate_only: true, ..grow(3, None) }, 0, 2),
         (grow(3, None), 0, 3),
@@ -288,7 +290,8 @@ async fn a_topic_grows_live() {
         let told = client.call(&request, 3).await.expect("answered").results.remove(0);
         assert_eq!((told.error_code, hosted(&server)), (code, count), "{:?}", told.error_message);
     }
-    let after = server.broker().partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(0)).cloned());
+    let after =
+        server.broker().replicas.partitions.hosted().by_name("orders").and_then(|topic| topic.partition(PartitionIndex(0)).cloned());
     assert!(std::sync::Arc::ptr_eq(&before.expect("hosted"), &after.expect("hosted")), "those that were there go on");
     server.shutdown(Duration::from_secs(10)).await;
 }

@@ -41,7 +41,7 @@ async fn connections_come_in_at_the_rate_that_is_allowed() {
     }
     // Two were saved up; the others come half a second apart. The very first had to wait too: nothing is saved up at a start.
     assert_eq!(os.clock.now().1 - began, Duration::from_secs(1));
-    assert_eq!(server.broker().metrics.connections_delayed.get(), 3);
+    assert_eq!(server.broker().node.metrics.connections_delayed.get(), 3);
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -86,7 +86,7 @@ async fn a_topic_that_goes_under_load_takes_nothing_with_it() {
         for writer in writers {
             assert_eq!(writer.await.expect("ends"), 3, "UNKNOWN_TOPIC_OR_PARTITION");
         }
-        assert_eq!(server.broker().stopping.word(), None, "round {round}");
+        assert_eq!(server.broker().node.stopping.word(), None, "round {round}");
     }
     server.shutdown(Duration::from_secs(10)).await;
 }
@@ -119,8 +119,9 @@ async fn a_stop_answers_for_the_records_that_it_has_taken() {
     let os = Os { disk: Disk::Real, ..Os::in_memory() };
     let (server, mut client) = broker(&os, &[("log.dirs", &folder.path().to_string_lossy()), ("durability", "power-safe")]).await;
     create(&mut client, "one", 1, &[]).await;
-    let partition =
-        Arc::clone(server.broker().partitions.hosted().by_name("one").and_then(|one| one.partition(PartitionIndex(0))).expect("there"));
+    let partition = Arc::clone(
+        server.broker().replicas.partitions.hosted().by_name("one").and_then(|one| one.partition(PartitionIndex(0))).expect("there"),
+    );
     client.send(&produce("one", b"x"), 9).await.expect("sent");
     while partition.log_end() == Offset(0) {
         tokio::task::yield_now().await;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::context::Stop;
+use milena_broker::runtime::shutdown::Stop;
 use milena_broker::server::{self, Server};
-use milena_broker::storage::{Format, Formatted, Levels, Report, format};
+use milena_broker::startup::format::{Format, Formatted, Levels, Report, format};
 use milena_engine::metadata::METADATA_VERSION;
 use milena_engine::types::PartitionIndex;
 use milena_os::Os;
@@ -144,7 +144,7 @@ async fn directories(client: &mut Client) -> BTreeMap<String, (i16, usize)> {
 }
 
 fn goes_on(server: &Server) -> bool {
-    server.broker().stopping.word().is_none()
+    server.broker().node.stopping.word().is_none()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,8 +197,8 @@ async fn one_fails_under_load_and_the_other_goes_on() {
         let seen = directories(&mut client).await;
         assert_eq!(seen["/b"], (STORAGE, 0));
         assert!(seen["/a"].1 >= 7 && in_b(&os, "new").is_empty(), "{seen:?}");
-        assert!(goes_on(&server), "{:?}", server.broker().stopping.word());
-        assert_eq!(server.broker().metrics.disk_errors.get(), 1, "{durability}: once a directory");
+        assert!(goes_on(&server), "{:?}", server.broker().node.stopping.word());
+        assert_eq!(server.broker().node.metrics.disk_errors.get(), 1, "{durability}: once a directory");
         server.shutdown(Duration::from_secs(10)).await;
 
         stays_away(&os, &options, &lost).await;
@@ -268,7 +268,7 @@ async fn without_the_metadata_log_or_the_last_directory_it_stops() {
                 let _ = client.call(&request, 9).await;
             }
         }
-        let word = server.broker().stopping.word();
+        let word = server.broker().node.stopping.word();
         assert!(matches!(&word, Some(Stop::Failed(why)) if why.contains("/a")), "{word:?}");
         server.shutdown(Duration::from_secs(10)).await;
     }
@@ -330,7 +330,7 @@ async fn a_new_disk_is_formatted_beside_a_dead_one() {
     let os = Os::in_memory();
     let (server, mut client) = broker(&os, &[DIRS]).await;
     create(&mut client, "t", PARTITIONS, &[]).await;
-    let cluster_id = server.broker().cluster.id.clone();
+    let cluster_id = server.broker().node.cluster.id.clone();
     server.shutdown(Duration::from_secs(10)).await;
     disk(&os).break_below(Path::new("/b"));
     let refused = server::start(config(&[THREE]), os.clone()).await.expect_err("/c may be what is missing").to_string();
@@ -366,7 +366,7 @@ async fn a_directory_that_is_taken_out_is_forgotten() {
         let stored = read(&mut client, "t", index, 12).await.1.len();
         assert_eq!(stored, usize::from(!lost.contains(&index)));
     }
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     let registered = |index| image.partition("t", PartitionIndex(index)).expect("there").directories[0];
     assert_eq!((0..PARTITIONS).map(registered).collect::<BTreeSet<_>>().len(), 1);
     server.shutdown(Duration::from_secs(10)).await;

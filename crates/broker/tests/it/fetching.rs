@@ -176,7 +176,7 @@ async fn a_wide_fetch_is_charged_while_it_waits() {
     create(&mut client, "orders", 1, &[]).await;
     let mut reader = connect(&server, &os).await;
     reader.send(&wide(0), 12).await.expect("sent");
-    let admission = &server.broker().admission;
+    let admission = &server.broker().node.admission;
     for _ in 0..1000 {
         if admission.held() > 1 << 20 {
             break;
@@ -225,7 +225,7 @@ async fn damaged_records_are_the_matter_of_who_reads_them() {
             produce(&mut client, topic, batch(at)).await;
         }
     }
-    let segment = server.broker().config.log_dirs[0].join("bad-0/00000000000000000000.log");
+    let segment = server.broker().node.config.log_dirs[0].join("bad-0/00000000000000000000.log");
     let file = os.disk.open(&segment, OpenOptions::READ_WRITE).expect("there");
     let second = batch(0).bytes().expect("bytes").len() as u64;
     assert_eq!(file.len().expect("memory"), 2 * second, "the third batch began another segment");
@@ -243,7 +243,7 @@ async fn damaged_records_are_the_matter_of_who_reads_them() {
     assert_eq!(at_time(&mut client, "bad", began + 2).await, (0, 2));
     assert_eq!(at_time(&mut client, "good", began + 1).await, (0, 1));
     assert_eq!(produce(&mut client, "bad", batch(5001)).await, 3);
-    assert_eq!(server.broker().stopping.word(), None);
+    assert_eq!(server.broker().node.stopping.word(), None);
     server.shutdown(Duration::from_secs(10)).await;
 }
 

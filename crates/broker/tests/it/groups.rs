@@ -56,7 +56,7 @@ async fn malformed_share_keys_and_unknown_kinds_are_refused_for_good() {
 async fn who_is_sent_to_a_coordinator_finds_it_there() {
     let os = Os::in_memory();
     let (server, mut first) = start(&os).await;
-    let (published, go_on) = (&server.broker().cluster.published, Arc::new(AtomicBool::new(false)));
+    let (published, go_on) = (&server.broker().node.cluster.published, Arc::new(AtomicBool::new(false)));
     let (begun, mut has_begun) = tokio::sync::mpsc::unbounded_channel();
     let may_end = Arc::clone(&go_on);
     // Whoever follows the metadata is still at it, as a slow disk would have it.

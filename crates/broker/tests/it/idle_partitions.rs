@@ -66,7 +66,7 @@ fn an_idle_follower_stays_in_sync_and_rejoins_after_a_restart() {
         produce(&cluster, leader, -1, &[b"0"]).await;
         cluster.os().clock.sleep(Duration::from_secs(10)).await;
         produce(&cluster, leader, -1, &[b"1"]).await;
-        assert_eq!(cluster.inspect(leader, |server| server.broker().metrics.isr_shrinks.get()), Some(0));
+        assert_eq!(cluster.inspect(leader, |server| server.broker().node.metrics.isr_shrinks.get()), Some(0));
         cluster.stop(follower).await;
         cluster.restart(follower).await;
         cluster.wait_for_isr(TOPIC, 0, &ALL).await;
@@ -77,7 +77,7 @@ fn an_idle_follower_stays_in_sync_and_rejoins_after_a_restart() {
 fn a_quiet_period_does_not_count_as_lag() {
     simulate(4, async {
         let (cluster, [leader, follower, _]) = replicated(&[], &[]).await;
-        let shrinks = || cluster.inspect(leader, |server| server.broker().metrics.isr_shrinks.get());
+        let shrinks = || cluster.inspect(leader, |server| server.broker().node.metrics.isr_shrinks.get());
         produce(&cluster, leader, -1, &[b"0"]).await;
         cluster.os().clock.sleep(Duration::from_secs(60)).await;
         cluster.pause(follower);

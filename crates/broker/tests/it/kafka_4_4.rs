@@ -1,41 +1,14 @@
 //! The API versions that Kafka 4.4 has added.
 
-use milena_client::wire::Request;
-use milena_protocol::kafka_4_4::api_versions_request::ApiVersionsRequest;
-use milena_protocol::kafka_4_4::api_versions_response::ApiVersionsResponse;
-use milena_protocol::kafka_4_4::delete_groups_request::DeleteGroupsRequest;
-use milena_protocol::kafka_4_4::delete_groups_response::DeleteGroupsResponse;
-use milena_protocol::kafka_4_4::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
-use milena_protocol::kafka_4_4::txn_offset_commit_response::TxnOffsetCommitResponse;
+use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use milena_protocol::{ApiKey, Cursor, DecodeError, EncodeError, Encoder, ErrorCode, Uuid};
+use milena_protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic};
+use milena_protocol::{ErrorCode, Uuid};
 use milena_testkit::{TestCluster, simulate, transactions};
 
 use crate::authorization::one;
 use crate::door;
-
-/// Lets the test client send a request that the Rust client does not use.
-struct Newer<T>(T);
-
-macro_rules! newer {
-    ($($request:ident => $response:ident),*) => {$(
-        impl Request for Newer<$request> {
-            const KEY: ApiKey = $request::KEY;
-            const HIGHEST: i16 = $request::HIGHEST;
-            type Response = $response;
-
-            fn encode(&self, out: &mut Encoder, version: i16) -> Result<(), EncodeError> {
-                self.0.encode(out, version)
-            }
-
-            fn decode_response(cursor: &mut Cursor<'_>, version: i16) -> Result<$response, DecodeError> {
-                $response::decode(cursor, version)
-            }
-        }
-    )*};
-}
-
-newer!(ApiVersionsRequest => ApiVersionsResponse, DeleteGroupsRequest => DeleteGroupsResponse, TxnOffsetCommitRequest => TxnOffsetCommitResponse);
 
 #[test]
 fn api_versions_checks_the_cluster_and_the_node() {
@@ -53,7 +26,7 @@ fn api_versions_checks_the_cluster_and_the_node() {
         ] {
             let (client_software_name, client_software_version) = ("test".to_owned(), "1".to_owned());
             let request = ApiVersionsRequest { client_software_name, client_software_version, cluster_id, node_id, ..Default::default() };
-            assert_eq!(cluster.client(1).await.call(&Newer(request.clone()), 5).await.unwrap().error_code, expected.code(), "{request:?}");
+            assert_eq!(cluster.client(1).await.call(&request, 5).await.unwrap().error_code, expected.code(), "{request:?}");
         }
     });
 }
@@ -82,13 +55,13 @@ fn offsets_are_committed_by_topic_id_and_groups_deleted_in_version_3() {
                 ..Default::default()
             };
             let commit = async || {
-                let topic = client.call(&Newer(request.clone()), 6).await.unwrap().topics.remove(0);
+                let topic = client.call(&request, 6).await.unwrap().topics.remove(0);
                 Some((topic.topic_id, topic.partitions[0].error_code))
                     .filter(|(_, code)| *code != ErrorCode::CoordinatorLoadInProgress.code())
             };
             assert_eq!(cluster.wait_for("the commit", commit).await, (topic_id, expected.code()));
         }
-        let request = Newer(DeleteGroupsRequest { groups_names: vec!["none".to_owned()], ..Default::default() });
+        let request = DeleteGroupsRequest { groups_names: vec!["none".to_owned()], ..Default::default() };
         assert_eq!(client.call(&request, 3).await.unwrap().results[0].error_code, ErrorCode::GroupIdNotFound.code());
     });
 }

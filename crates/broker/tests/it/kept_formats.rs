@@ -56,7 +56,7 @@ async fn every_kept_directory_is_opened_whole() {
         write_all(&os.disk, &files(archive));
         let (server, mut client) = broker(&os, &OPTIONS).await;
         assert_eq!(&told(&mut client).await, acknowledged);
-        let repairs = server.broker().log_directories.repairs();
+        let repairs = server.broker().replicas.log_directories.repairs();
         for repair in [Repair::JournalReplayed, Repair::Resumed, Repair::SegmentTrusted] {
             assert!(repairs.iter().any(|(met, _)| met == repair), "{repair:?} is not in {repairs}");
         }
@@ -105,7 +105,7 @@ async fn a_kept_journal_that_a_power_cut_tore_has_every_acknowledged_record() {
                 assert_eq!((offset, value), (number, format!("{:.<200}", format!("{index}:{number}:"))), "{sample}");
             }
         }
-        let repairs = server.broker().log_directories.repairs();
+        let repairs = server.broker().replicas.log_directories.repairs();
         assert!(repairs.iter().any(|(met, _)| met == Repair::JournalReplayed), "{sample}: {repairs}");
         server.shutdown(Duration::from_secs(10)).await;
     }
@@ -137,7 +137,7 @@ async fn a_kept_directory_has_its_acls() {
     let os = Os::in_memory();
     write_all(&os.disk, &files(&Disk::Real.read(&folder().join("acls/first.tar.zst")).unwrap()));
     let (server, _) = broker(&os, &options).await;
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     let acls = image.acls().iter().map(|(_, acl)| {
         let names = [acl.permission.name(), acl.operation.name(), acl.pattern_type.name(), acl.resource_type.name()].join(" ");
         format!("{names} {} {} {}", acl.resource_name, acl.principal, acl.host)
@@ -150,13 +150,32 @@ async fn a_kept_directory_has_its_work_queue_subnet_and_group_acl() {
     let os = Os::in_memory();
     write_all(&os.disk, &files(&Disk::Real.read(&folder().join("access/0.10.0.tar.zst")).unwrap()));
     let (server, _) = broker(&os, &[OPTIONS[0], AUTHORIZER, ("super.users", "User:ANONYMOUS")]).await;
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     assert_eq!(image.gates_in_use().map(|gate| gate.title).collect::<Vec<_>>(), ["work queues", "subnets in ACLs"]);
     let mut acls: Vec<String> = image.acls().iter().map(|(_, acl)| format!("{} {}", acl.principal, acl.host)).collect();
     acls.sort();
     assert_eq!(acls, ["Group:payments *", "User:bob 10.0.0.0/8"]);
     let (_, options) = image.all_configs().find(|(resource, _)| resource.name == "workers").unwrap();
     assert!(milena_config::group_config::is_work_queue(options));
+}
+
+#[tokio::test]
+async fn the_directory_of_0_11_0_opens_whole_and_its_subnet_gets_the_feature_level() {
+    let os = Os::in_memory();
+    write_all(&os.disk, &files(&Disk::Real.read(&folder().join("releases/0.11.0.tar.zst")).unwrap()));
+    let page_cache_logs = os.disk.read(&Path::new("/data").join(milena_engine::log::marks::PAGE_CACHE_LOGS)).unwrap();
+    assert_eq!(milena_engine::log::marks::parse_page_cache_logs(&page_cache_logs).unwrap().len(), 1);
+    let (server, mut client) = broker(&os, &[OPTIONS[0], OPTIONS[5], AUTHORIZER, ("super.users", "User:ANONYMOUS")]).await;
+    let image = server.broker().node.image();
+    assert_eq!(image.gates_in_use().map(|gate| gate.title).collect::<Vec<_>>(), ["subnets in ACLs", "durability=majority"]);
+    assert_eq!(image.acls().iter().map(|(_, acl)| &acl.host).collect::<Vec<_>>(), ["10.0.0.0/8"]);
+    assert!(image.is_majority("orders"));
+    let is_added = image.topic("orders").unwrap().partitions.values().map(|partition| partition.added_at.is_some());
+    assert_eq!(is_added.collect::<Vec<_>>(), [false, true]);
+    for topic in ["orders", "cached"] {
+        assert_eq!(crate::undelete::committed_values(&mut client, topic).await, [b"a", b"b"], "{topic}");
+    }
+    assert_eq!(committed(&mut client, GROUP).await.into_values().map(|(offset, _)| offset).collect::<Vec<_>>(), [2, 0]);
 }
 
 /// `KEEP_HELD=NAME` writes this build's directory to `golden/formats/held`.
@@ -188,7 +207,7 @@ async fn a_kept_directory_has_its_held_topic_segments_and_audit_events() {
         let os = Os::in_memory();
         write_all(&os.disk, &files(&Disk::Real.read(&folder().join(format!("held/{name}.tar.zst"))).unwrap()));
         let (server, mut client) = broker(&os, &[&options[..], &[("offsets.topic.replication.factor", "2")]].concat()).await;
-        let (image, held) = (server.broker().image(), undelete::held(&mut client).await);
+        let (image, held) = (server.broker().node.image(), undelete::held(&mut client).await);
         let gates: Vec<&str> = image.gates_in_use().map(|gate| gate.title).collect();
         assert_eq!(gates, ["undelete", "the audit log"], "{name}");
         assert_eq!(image.outbox().ready_count(), if name == "0.4.0" { 3 } else { 4 }, "{name}");

@@ -108,9 +108,9 @@ async fn everything(client: &mut Client, topic: &str, from: i64) -> (Vec<(i64, V
 
 /// The directory in which the metadata have the partition.
 fn registered(server: &Server, topic: &str) -> PathBuf {
-    let image = server.broker().image();
+    let image = server.broker().node.image();
     let directory = image.partition(topic, PartitionIndex(0)).expect("there").directories[0];
-    let paths = &server.broker().log_directories;
+    let paths = &server.broker().replicas.log_directories;
     paths.paths().find(|path| paths.id(path) == Some(directory)).unwrap_or(Path::new("nowhere")).to_owned()
 }
 

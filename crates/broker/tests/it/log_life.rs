@@ -78,7 +78,7 @@ async fn a_folder_that_a_stop_has_closed_is_looked_into_once_it_has_changed() {
     }
     server.shutdown(Duration::from_secs(10)).await;
     let taken = |server: &Server| {
-        let repairs = server.broker().log_directories.repairs();
+        let repairs = server.broker().replicas.log_directories.repairs();
         repairs.iter().any(|(met, _)| met == Repair::ClosedLogTaken)
     };
     let (server, mut client) = broker(&os, &OPTIONS).await;
@@ -172,7 +172,7 @@ async fn records_beyond_retention_go_and_their_files_a_while_later() {
     assert_eq!(earliest(&mut client, "orders").await, 0, "50 s old");
     os.clock.sleep(Duration::from_secs(12)).await;
     assert_eq!(earliest(&mut client, "orders").await, 2, "62 s old");
-    let folder = server.broker().config.log_dirs[0].join("orders-0");
+    let folder = server.broker().node.config.log_dirs[0].join("orders-0");
     let deleted = || ending(&os, &folder, ".deleted").len();
     assert_eq!(deleted(), 3, "the files are out of the way");
     os.clock.sleep(Duration::from_secs(6)).await;
@@ -192,7 +192,7 @@ async fn files_that_a_stop_finds_on_their_way_out_are_gone_after_the_next_start(
         produce(&mut client, "orders", batches::of_values(at, &[b"a"])).await;
     }
     os.clock.sleep(Duration::from_secs(5)).await;
-    let folder = server.broker().config.log_dirs[0].join("orders-0");
+    let folder = server.broker().node.config.log_dirs[0].join("orders-0");
     assert_eq!(ending(&os, &folder, ".deleted").len(), 3);
     server.shutdown(Duration::from_secs(10)).await;
     let (server, mut client) = broker(&os, &[]).await;
@@ -218,7 +218,7 @@ async fn what_is_too_much_goes_when_nothing_is_written_any_more() {
     }
     os.clock.sleep(Duration::from_secs(400)).await;
     assert_eq!(earliest(&mut client, "orders").await, 2);
-    let folder = server.broker().config.log_dirs[0].join("all-0");
+    let folder = server.broker().node.config.log_dirs[0].join("all-0");
     assert_eq!(ending(&os, &folder, ".log").len(), 3);
     assert_eq!(delete(&mut client, "all", 0, 2).await, (0, 2));
     os.clock.sleep(Duration::from_secs(400)).await;
@@ -248,7 +248,7 @@ async fn what_a_jump_of_the_clock_has_made_old_goes_within_the_hour() {
 async fn the_files_of_a_deleted_topic_go_a_while_later() {
     let os = Os::simulated(5);
     let (server, mut client) = broker(&os, &[("milena.undelete.ms", "0")]).await;
-    let directory = server.broker().config.log_dirs[0].clone();
+    let directory = server.broker().node.config.log_dirs[0].clone();
     let on_their_way_out = || ending(&os, &directory, "-delete").len();
     create(&mut client, "orders", 2, &[]).await;
     produce(&mut client, "orders", batches::of_values(1000, &[b"a"])).await;

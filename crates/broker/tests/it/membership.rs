@@ -93,7 +93,7 @@ fn a_paused_broker_is_fenced_by_its_session_and_unfenced_when_it_resumes() {
     simulate(3, async {
         // Without a partition, no follower reports the broker.
         let (cluster, paused) = (TestCluster::builder().controllers(1).brokers(3).start().await, 2);
-        let is_live = || cluster.inspect(1, |server| server.broker().image().is_live(BrokerId(paused))).unwrap();
+        let is_live = || cluster.inspect(1, |server| server.broker().node.image().is_live(BrokerId(paused))).unwrap();
         cluster.pause(paused);
         cluster.os().clock.sleep(SESSION_TIMEOUT / 2).await;
         assert!(is_live());
@@ -124,7 +124,7 @@ fn a_stopping_broker_hands_over_its_leaderships_and_does_not_wait_for_a_missing_
     simulate(5, async {
         let (mut cluster, leader) = with_separate_controller().await;
         cluster.stop(leader).await;
-        let image = cluster.inspect(1, |server| server.broker().image()).unwrap();
+        let image = cluster.inspect(1, |server| server.broker().node.image()).unwrap();
         assert!(image.broker(BrokerId(leader)).unwrap().in_controlled_shutdown);
         let next = cluster.wait_for_leader("t", 0).await;
         cluster.kill(1).await;
@@ -142,7 +142,7 @@ fn every_broker_takes_admin_requests_and_shows_their_effect_at_once() {
         for id in 2..=4 {
             let (mut client, name) = (cluster.client(id).await, format!("via-{id}"));
             assert_eq!(client.call(&requests::create_topic(&name, 1, &[]), 7).await.unwrap().topics[0].error_code, 0);
-            let image = || cluster.inspect(id, |server| server.broker().image()).unwrap();
+            let image = || cluster.inspect(id, |server| server.broker().node.image()).unwrap();
             assert!(image().topic(&name).is_some());
 
             let resource = |resource_type, resource_name: &str, name: &str, value: &str| AlterConfigsResource {
@@ -302,7 +302,7 @@ fn a_standby_controller_sends_its_clients_to_the_active_one() {
             assert_eq!(listed.error_code, if id == active { 0 } else { ErrorCode::NotController.code() });
         }
         cluster.os().clock.sleep(3 * SESSION_TIMEOUT).await;
-        let offset = || cluster.inspect(active, |server| server.broker().image().offset());
+        let offset = || cluster.inspect(active, |server| server.broker().node.image().offset());
         let before = offset();
         cluster.os().clock.sleep(3 * SESSION_TIMEOUT).await;
         assert_eq!(offset(), before, "an idle cluster fences no broker, including the active controller's");
@@ -314,7 +314,7 @@ fn a_failed_log_directory_moves_only_its_own_leaderships() {
     simulate(14, async {
         let cluster = TestCluster::builder().controllers(1).brokers(2).options(&[("log.dirs", "/data,/second")]).start().await;
         cluster.create_topic("t", 8, 2, &[]).await;
-        let image = || cluster.inspect(1, |server| server.broker().image()).unwrap();
+        let image = || cluster.inspect(1, |server| server.broker().node.image()).unwrap();
         let is_placed = |partition: &Arc<Partition>| !partition.directories.contains(&DirectoryId::UNASSIGNED);
         cluster.wait_for("directories", async || image().topic("t")?.partitions.values().all(is_placed).then_some(())).await;
         cluster.disk(2).break_below(Path::new("/second"));

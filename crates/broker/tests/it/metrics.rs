@@ -448,13 +448,13 @@ async fn what_fails_late_and_what_fails_whole_is_counted_too() {
     create(&mut client, "orders", 1, &[]).await;
     let fetch = FetchRequest { session_id: 7, session_epoch: 1, ..requests::fetch("orders", 0, 1 << 20) };
     let refused = client.call(&fetch, 12).await.expect("answered").error_code;
-    let counted = |error: ErrorCode| server.broker().metrics.errors.get(error);
+    let counted = |error: ErrorCode| server.broker().node.metrics.errors.get(error);
     assert_eq!((refused, counted(ErrorCode::FetchSessionIdNotFound)), (ErrorCode::FetchSessionIdNotFound.code(), 1));
     // It has its place in the log already, and does not get onto the disk.
     os.sim_disk().expect("simulated").fail_next(Operation::Write);
     let answer = client.call(&requests::produce("orders", batches::of_values(1_700_000_000_000, &[b"one"])), 9).await.expect("answered");
     assert_eq!(answer.responses[0].partition_responses[0].error_code, ErrorCode::KafkaStorageError.code());
-    assert_eq!((counted(ErrorCode::KafkaStorageError), server.broker().metrics.produce_refused.get()), (1, 0));
+    assert_eq!((counted(ErrorCode::KafkaStorageError), server.broker().node.metrics.produce_refused.get()), (1, 0));
     server.shutdown(Duration::from_secs(10)).await;
 }
 

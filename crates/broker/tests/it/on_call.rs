@@ -224,10 +224,10 @@ fn a_slow_disk_is_named_and_leaving_the_isr_ends_the_delay() {
         write_for(&cluster, 15).await;
         assert_eq!(delay_findings(&cluster).await, []);
 
-        // As the tool of an earlier release ends a maintenance.
+        // As `kafka-configs` ends a maintenance.
         alter(&cluster, &[(MAINTENANCE, None)]).await;
         cluster.wait_for_isr(TOPIC, 0, &[1, 2, 3]).await;
-        assert_eq!(cluster.inspect(1, |server| server.broker().image().is_leaving_isr(BrokerId(3))), Some(false));
+        assert_eq!(cluster.inspect(1, |server| server.broker().node.image().is_leaving_isr(BrokerId(3))), Some(false));
     });
 }
 

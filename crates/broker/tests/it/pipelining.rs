@@ -142,14 +142,15 @@ fn a_new_partition_joins_the_open_fetch_session() {
             }
             let mut write_to = async |topic: &str| {
                 let leader =
-                    cluster.inspect(1, |server| server.broker().image().topic(topic).unwrap().partitions[&PartitionIndex(0)].leader);
+                    cluster.inspect(1, |server| server.broker().node.image().topic(topic).unwrap().partitions[&PartitionIndex(0)].leader);
                 let client = &mut clients[usize::try_from(leader.unwrap().unwrap().get()).unwrap() - 1];
                 let response = client.call(&requests::produce(topic, batches::of_values(0, &[b"first"])), 12).await.unwrap();
                 assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
             };
             write_to(TOPIC).await;
             cluster.os().clock.sleep(Duration::from_secs(12)).await;
-            let accepted = || ALL.map(|node| cluster.inspect(node, |server| server.broker().metrics.connections_accepted.get()).unwrap());
+            let accepted =
+                || ALL.map(|node| cluster.inspect(node, |server| server.broker().node.metrics.connections_accepted.get()).unwrap());
             let mut admin = cluster.client(1).await;
             cluster.os().clock.sleep(ms(100)).await;
             let before = accepted();

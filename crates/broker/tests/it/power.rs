@@ -7,8 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_broker::disk::log_directory::Opened;
-use milena_broker::disk::{Located, LogDirectories, Standing};
+use milena_broker::log::Located;
+use milena_broker::replica::log_dirs::Opened;
+use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_engine::log::{Ask, Effects, LogOptions};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId};
 use milena_os::disk::Disk;
@@ -65,7 +66,7 @@ impl Life {
                 self.directories.write_log_starts(|_| vec![Standing { log_start: from.max(log.start()), ..self.standing() }])?;
                 self.opened.log.retain_from(now(step), from, &mut effects);
                 let retired = self.opened.files.perform(&effects)?;
-                milena_broker::disk::PartitionFiles::remove(self.directories.disk(), &retired)?;
+                milena_broker::log::PartitionFiles::remove(self.directories.disk(), &retired)?;
             }
             if step == 25 || step == 45 {
                 effects.clear();

@@ -116,7 +116,7 @@ async fn a_start_reads_what_the_journal_holds_and_little_more() {
         disk.crash(crash);
         drop((server, client));
         let (server, mut client) = broker(&on(&disk), &settings).await;
-        let read = server.broker().metrics.log_recovery_bytes.get();
+        let read = server.broker().node.metrics.log_recovery_bytes.get();
         // The power may have taken all that was not synced.
         assert!((read > 0 || crash == Crash::Power) && read < 12 << 20, "{crash:?}: {read} bytes of {} were read", 150 * VALUE);
         for topic in TOPICS {
@@ -132,7 +132,7 @@ async fn a_start_reads_what_the_journal_holds_and_little_more() {
         disk.crash(crash);
         drop((server, client));
         let (server, mut client) = broker(&on(&disk), &settings).await;
-        let read = server.broker().metrics.log_recovery_bytes.get();
+        let read = server.broker().node.metrics.log_recovery_bytes.get();
         assert!(read < 1000, "{crash:?} after a clean stop: {read} bytes were read");
         assert_eq!(produce(&mut client, "a", batches::of_values(1000, &[b"z"])).await, 52);
         server.shutdown(Duration::from_secs(10)).await;
@@ -210,7 +210,7 @@ async fn many_partitions_outlive_the_power_through_checkpoints() {
     disk.crash(Crash::Power);
     drop((server, client));
     let (server, mut client) = broker(&on(&disk), &settings).await;
-    let read = server.broker().metrics.log_recovery_bytes.get();
+    let read = server.broker().node.metrics.log_recovery_bytes.get();
     assert!(read < 9 << 20, "{read} bytes of 14 MB were read");
     for index in 0..PARTITIONS {
         let mut request = requests::fetch("wide", 0, 1 << 20);

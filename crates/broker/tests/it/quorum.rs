@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use milena_broker::lifecycle::Home;
-use milena_broker::storage::{self, Format, InitialQuorum, InitialVoter, Levels};
+use milena_broker::startup::format::{self as storage, Format, InitialQuorum, InitialVoter, Levels};
+use milena_broker::startup::lifecycle::Home;
 use milena_config::{BrokerConfig, HostPort};
 use milena_engine::metadata::{METADATA_VERSION, QuotaEntity};
 use milena_os::Os;
@@ -108,7 +108,7 @@ pub(crate) async fn write(cluster: &TestCluster, id: i32, name: &str) -> bool {
 pub(crate) async fn converged(cluster: &TestCluster, ids: &[i32]) -> Vec<String> {
     let end = wait_for_quorum(cluster, ids, |_| true).await.high_watermark;
     let probe = async || {
-        let mut images = ids.iter().map(|id| cluster.inspect(*id, |server| server.broker().image())).collect::<Option<Vec<_>>>()?;
+        let mut images = ids.iter().map(|id| cluster.inspect(*id, |server| server.broker().node.image())).collect::<Option<Vec<_>>>()?;
         images.dedup();
         images.pop().filter(|image| images.is_empty() && image.offset().get() + 1 >= end)
     };
@@ -437,7 +437,7 @@ fn a_node_that_would_format_itself_does_not_add_voters() {
 fn a_start_without_a_quorum_does_not_forget_the_clean_shutdown() {
     simulate(1, async {
         let mut cluster = TestCluster::builder().controllers(1).brokers(1).start().await;
-        let epoch = cluster.inspect(2, |server| server.broker().cluster.broker_epoch()).flatten();
+        let epoch = cluster.inspect(2, |server| server.broker().node.cluster.broker_epoch()).flatten();
         let reported = |cluster: &TestCluster| {
             let (os, mut properties) = (Os { disk: disk(cluster, 2), ..cluster.os().clone() }, BrokerConfig::without_file());
             let options = [("process.roles", "broker"), ("node.id", "2"), ("log.dirs", LOG_DIR), ("controller.quorum.voters", "1@h:1")];
@@ -482,7 +482,7 @@ fn a_directory_of_the_first_release_grows_by_listing_more_voters() {
         assert_eq!(remove_voter(&cluster, 1, 3, Uuid::default()).await, ErrorCode::UnsupportedVersion);
         cluster.kill(1).await;
         converged(&cluster, &[2, 3]).await;
-        assert_eq!(cluster.inspect(2, |server| server.broker().image().topic("orders").is_some()), Some(true));
+        assert_eq!(cluster.inspect(2, |server| server.broker().node.image().topic("orders").is_some()), Some(true));
     });
 }
 

@@ -87,7 +87,7 @@ async fn producers_of_one_user_settle_at_its_quota_together() {
     };
     let (one, other) = tokio::join!(run(&mut first), run(&mut second));
     assert_near(one + other, RATE);
-    assert!(server.broker().metrics.text().contains("milena_quota_throttle_seconds_count{quota=\"producer_byte_rate\"}"));
+    assert!(server.broker().node.metrics.text().contains("milena_quota_throttle_seconds_count{quota=\"producer_byte_rate\"}"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,7 +113,7 @@ async fn a_producer_without_acknowledgements_is_muted_and_does_not_delay_a_shutd
         client.send(&ProduceRequest { acks: 0, ..produce(6000) }, 9).await.unwrap();
     }
     crate::pause(Duration::from_secs(60)).await;
-    assert_eq!(server.broker().metrics.produce_records.get(), 1);
+    assert_eq!(server.broker().node.metrics.produce_records.get(), 1);
     let asked = Instant::now();
     server.shutdown(Duration::from_secs(30)).await;
     assert!(asked.elapsed() < Duration::from_secs(5));
@@ -270,7 +270,7 @@ async fn connections_above_their_rate_wait_for_a_second_or_are_closed() {
     let mut outcomes = attempts.join_all().await;
     outcomes.sort_unstable();
     assert_eq!(outcomes, [(false, 10), (false, 10), (true, 0), (true, 0), (true, 5), (true, 10)]);
-    assert_eq!(server.broker().metrics.connections_refused.get(), 2);
+    assert_eq!(server.broker().node.metrics.connections_refused.get(), 2);
 }
 
 /// The quota is so small that any request exceeds it, however fast the machine is.

@@ -27,7 +27,7 @@ async fn in_racks(racks: &str, options: &[(&str, &str)]) -> TestCluster {
 }
 
 pub(crate) fn metric(cluster: &TestCluster, node: i32, series: &str) -> u64 {
-    let text = cluster.inspect(node, |server| server.broker().metrics.text()).unwrap();
+    let text = cluster.inspect(node, |server| server.broker().node.metrics.text()).unwrap();
     text.lines().find_map(|line| line.strip_prefix(series)).expect(series).trim().parse().unwrap()
 }
 

@@ -50,7 +50,7 @@ async fn fetch(cluster: &TestCluster, node: i32, request: &FetchRequest) -> Part
 /// The log start, high watermark and log end of a replica.
 pub(crate) fn ends(cluster: &TestCluster, node: i32) -> Option<(i64, i64, i64)> {
     let view = |server: &milena_broker::server::Server| {
-        server.broker().partitions.hosted().by_name(TOPIC)?.partition(PartitionIndex(0))?.view().ok()
+        server.broker().replicas.partitions.hosted().by_name(TOPIC)?.partition(PartitionIndex(0))?.view().ok()
     };
     cluster.inspect(node, view)?.map(|view| (view.log_start.get(), view.high_watermark.get(), view.log_end.get()))
 }
@@ -124,7 +124,7 @@ fn a_deposed_leader_discards_its_tail_for_good() {
             cluster.power_off(&[leader]).await;
             cluster.restart(leader).await;
             assert_eq!(values(&cluster, leader, 2).await, ["a", "b"]);
-            assert_eq!(cluster.inspect(leader, |server| server.broker().metrics.replica_truncations.get()), Some(0), "{durability}");
+            assert_eq!(cluster.inspect(leader, |server| server.broker().node.metrics.replica_truncations.get()), Some(0), "{durability}");
         });
     }
 }
@@ -205,7 +205,7 @@ fn gaps_from_compaction_survive_a_power_failure() {
         cluster.power_off(&[follower]).await;
         cluster.restart(follower).await;
         assert_eq!(committed(&cluster, follower, (0, 7)).await, expected);
-        assert_eq!(cluster.inspect(follower, |server| server.broker().metrics.replication_fetched_bytes.get()), Some(0));
+        assert_eq!(cluster.inspect(follower, |server| server.broker().node.metrics.replication_fetched_bytes.get()), Some(0));
     });
 }
 

@@ -79,7 +79,7 @@ async fn one_slow_upload_delays_nobody_and_keeps_its_connection() {
     }
     assert!(time(&os, async { drop(producers.join_all().await) }).await < Duration::from_secs(1));
     assert_eq!(uploads.join_all().await, [true]);
-    assert_eq!(server.broker().metrics.request_memory_disconnects.get(), 0);
+    assert_eq!(server.broker().node.metrics.request_memory_disconnects.get(), 0);
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -104,13 +104,13 @@ async fn uploads_that_make_progress_give_way_only_after_others_have_waited_for_t
         uploads.spawn(async move { send_slowly(&os, &uploader, &[0; 8000], 4).await });
     }
     os.clock.sleep(Duration::from_secs(900)).await;
-    assert_eq!(server.broker().metrics.request_memory_disconnects.get(), 0, "nothing waits");
+    assert_eq!(server.broker().node.metrics.request_memory_disconnects.get(), 0, "nothing waits");
     let mut client = connect(&server, &os).await;
     let waited = time(&os, produce_large(&mut client)).await;
     assert!((570..=630).contains(&waited.as_secs()), "{waited:?}");
     let disconnected = uploads.join_all().await.into_iter().filter(|lasted| !lasted).count();
     assert!(disconnected > 0);
-    assert_eq!(server.broker().metrics.request_memory_disconnects.get(), disconnected as u64);
+    assert_eq!(server.broker().node.metrics.request_memory_disconnects.get(), disconnected as u64);
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -173,7 +173,7 @@ async fn slow_links_all_finish_and_delay_no_small_request_of_a_fast_client() {
             assert!(os.clock.monotonic() - began < Duration::from_secs(300), "{remote:?}: {} uploads starve", uploads.len());
             while uploads.try_join_next().map(Result::unwrap).is_some() {}
         }
-        let metrics = &server.broker().metrics;
+        let metrics = &server.broker().node.metrics;
         assert!(metrics.request_memory_waits.get() > 0, "{remote:?} fit into the memory");
         assert_eq!(metrics.request_memory_disconnects.get(), 0, "{remote:?}");
     }
@@ -190,7 +190,7 @@ async fn nobody_is_disconnected_while_the_queue_advances() {
     for _ in 0..6 {
         let waiter = connect(&server, &os).await;
         let clock = os.clock.clone();
-        let metrics = Arc::clone(&server.broker().metrics);
+        let metrics = Arc::clone(&server.broker().node.metrics);
         let turn = Duration::from_secs(20) * u32::try_from(uploads.len() / 2).unwrap();
         waiter.send_bytes(&head_of_largest()).await.unwrap();
         uploads.spawn(async move {
@@ -205,7 +205,7 @@ async fn nobody_is_disconnected_while_the_queue_advances() {
     os.clock.sleep(Duration::from_millis(10)).await;
     assert!(time(&os, produce_large(&mut client)).await > Duration::from_secs(70));
     assert_eq!(uploads.join_all().await, [true; 8]);
-    assert_eq!(server.broker().metrics.request_memory_disconnects.get(), 0);
+    assert_eq!(server.broker().node.metrics.request_memory_disconnects.get(), 0);
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -232,7 +232,7 @@ async fn small_requests_and_other_apis_do_not_wait_behind_producers() {
     assert_eq!(time(&os, pipelined).await, Duration::from_millis(500));
     drop((uploads, client));
     os.clock.sleep(Duration::from_secs(1)).await;
-    assert_eq!(server.broker().admission.held(), 0);
+    assert_eq!(server.broker().node.admission.held(), 0);
     server.shutdown(Duration::from_secs(10)).await;
 }
 
@@ -259,6 +259,6 @@ async fn a_waiter_is_disconnected_once_its_queue_has_stood_still() {
     head[5] = 11;
     waiter.send_bytes(&head).await.unwrap();
     assert_eq!(time(&os, async { drop(waiter.closed().await) }).await.as_secs(), 30);
-    assert_eq!(server.broker().metrics.request_memory_disconnects.get(), 1);
+    assert_eq!(server.broker().node.metrics.request_memory_disconnects.get(), 1);
     server.shutdown(Duration::from_secs(10)).await;
 }

@@ -143,7 +143,7 @@ fn acknowledgements_survive_pruning_and_a_power_failure() {
         assert_eq!(partition(&twice).acknowledge_error_code, ErrorCode::InvalidRecordState.code());
         world.sleep(3).await;
         let kept = world.cluster.inspect(1, |server| {
-            let log = server.broker().partitions.hosted().by_name(STATE).unwrap().partitions().next().unwrap().view().unwrap();
+            let log = server.broker().replicas.partitions.hosted().by_name(STATE).unwrap().partitions().next().unwrap().view().unwrap();
             log.log_end - log.log_start
         });
         assert_eq!(kept, Some(1), "only a snapshot is left");
@@ -188,7 +188,7 @@ fn a_record_is_kept_until_its_dead_letter_can_be_written() {
         let mut member = world.member("a").await;
         assert_eq!(member.fetch(&[]).await, [(0, 1)]);
         assert_eq!(member.fetch(&[(0, REJECT)]).await, []);
-        assert!(world.cluster.inspect(1, |server| server.broker().metrics.share_dead_letter_failures.get()) > Some(0));
+        assert!(world.cluster.inspect(1, |server| server.broker().node.metrics.share_dead_letter_failures.get()) > Some(0));
         world.crash().await;
         let mut member = world.member("a").await;
         assert_eq!((member.fetch(&[]).await, world.offsets().await), (vec![], (0, 2)));
@@ -221,7 +221,7 @@ fn the_dead_letter_topic_is_created_if_its_name_has_the_prefix() {
             assert_eq!(member.fetch(&[]).await, [(0, 1)]);
             assert_eq!(member.fetch(&[(0, REJECT)]).await, []);
             crate::pause(Duration::from_secs(10)).await;
-            assert_eq!(world.cluster.inspect(1, |server| server.broker().image().topic("dead").is_some()), Some(is_written));
+            assert_eq!(world.cluster.inspect(1, |server| server.broker().node.image().topic("dead").is_some()), Some(is_written));
             if is_written {
                 assert_eq!(share::messages(&world.read("dead", 0).await).len(), 1);
             }

@@ -18,7 +18,7 @@ async fn cluster(options: &[(&str, &str)]) -> TestCluster {
 
 /// The leader and the ISR of partition 0 in the metadata of `node`.
 fn state(cluster: &TestCluster, node: i32) -> (i32, Vec<i32>) {
-    let image = cluster.inspect(node, |server| server.broker().image()).unwrap();
+    let image = cluster.inspect(node, |server| server.broker().node.image()).unwrap();
     let partition = image.partition(TOPIC, PartitionIndex(0)).unwrap();
     (partition.leader.map_or(-1, BrokerId::get), partition.isr.iter().map(|id| id.get()).collect())
 }
@@ -127,7 +127,7 @@ fn pause_of_all_nodes_or_one_broken_link_fences_nobody() {
         assert_eq!(state(&cluster, 4), before);
         cluster.block(2, 3);
         cluster.os().clock.sleep(Duration::from_secs(8)).await;
-        let image = cluster.inspect(4, |server| server.broker().image()).unwrap();
+        let image = cluster.inspect(4, |server| server.broker().node.image()).unwrap();
         assert_eq!((state(&cluster, 4).0, image.brokers().any(|broker| broker.fenced)), (before.0, false));
     });
 }

@@ -36,7 +36,7 @@ async fn what_a_subscription_asks_for_is_pushed_and_shown() {
         metrics: bytes.into(),
         ..Default::default()
     };
-    let shown = || server.broker().metrics.text().lines().any(|line| line.starts_with("milena_client_metric{metric=\"client.gauge\""));
+    let shown = || server.broker().node.metrics.text().lines().any(|line| line.starts_with("milena_client_metric{metric=\"client.gauge\""));
     let first = client.call(&push(asked.subscription_id, GAUGE), 0).await.expect("answered");
     assert_eq!((first.error_code, shown()), (0, true));
     let early = client.call(&push(asked.subscription_id, GAUGE), 0).await.expect("answered");
@@ -52,7 +52,7 @@ async fn what_a_subscription_asks_for_is_pushed_and_shown() {
 #[tokio::test]
 async fn what_nobody_asked_for_is_taken_and_not_shown() {
     let (server, mut client) = broker(&Os::in_memory(), &[]).await;
-    let shown = || server.broker().metrics.text().lines().filter(|line| line.starts_with("milena_client_metric{")).count();
+    let shown = || server.broker().node.metrics.text().lines().filter(|line| line.starts_with("milena_client_metric{")).count();
     for (metrics, expected) in [("", 0), ("other.,client.g", 1), ("other.,client.gauges", 0), ("other.,*", 1)] {
         let set = |name: &str, value: &str| AlterableConfig { name: name.to_owned(), value: Some(value.to_owned()), ..Default::default() };
         let configs = vec![set("metrics", metrics), set("interval.ms", "100")];

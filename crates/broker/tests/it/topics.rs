@@ -55,7 +55,7 @@ async fn a_topic_is_served_when_its_making_is_answered_and_outlives_the_broker()
     let value =
         |name: &str| configs.iter().find(|config| config.name == name).map(|config| (config.value.as_deref(), config.config_source));
     assert_eq!((value("retention.ms"), value("cleanup.policy")), (Some((Some("77000"), 1)), Some((Some("delete"), 5))));
-    assert!(server.broker().partitions.hosted().by_name("orders").is_some(), "hosted before the answer");
+    assert!(server.broker().replicas.partitions.hosted().by_name("orders").is_some(), "hosted before the answer");
     let before = metadata(&mut client, Some(vec![by_name("orders")]), 12).await;
     assert_eq!((before.topics[0].topic_id, before.topics[0].partitions[0].leader_id), (made.topic_id, 1));
     server.shutdown(Duration::from_secs(10)).await;
@@ -167,7 +167,10 @@ async fn deleting_by_name_and_by_id_in_every_version() {
         } else {
             assert_eq!(told, [(Some("doomed"), 42), (None, 42), (Some("doomed"), 0), (None, 100), (Some("no"), 3)]);
         }
-        assert!(server.broker().partitions.hosted().by_id(milena_engine::types::TopicId(id.0)).is_none(), "gone before the answer");
+        assert!(
+            server.broker().replicas.partitions.hosted().by_id(milena_engine::types::TopicId(id.0)).is_none(),
+            "gone before the answer"
+        );
     }
     server.shutdown(Duration::from_secs(10)).await;
 }

@@ -257,7 +257,7 @@ fn v1_verification_rejects_writes_outside_a_transaction() {
             [ErrorCode::TransactionAbortable, ErrorCode::InvalidTxnState]
         );
         world.write_offset(V1, &producer, 1).await;
-        let of_a_member = TxnOffsetCommitRequest { generation_id: 3, member_id: "gone".to_owned(), ..offset };
+        let of_a_member = TxnOffsetCommitRequest { generation_id_or_member_epoch: 3, member_id: "gone".to_owned(), ..offset };
         assert_eq!(world.send_offset(&of_a_member, 4).await, ErrorCode::UnknownMemberId);
     });
 }

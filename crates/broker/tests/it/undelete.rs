@@ -138,7 +138,7 @@ fn a_held_topic_is_gone_for_clients_and_returns_beside_its_successor() {
             assert_eq!(offsets(&cluster, &mut client, Some("orders")).await, [("orders".to_owned(), 2)]);
             assert_eq!(committed_values(&mut client, "orders-old").await, [b"old"]);
             assert_eq!(committed_values(&mut client, "orders").await, [&b"new"[..], b"newer"]);
-            let options = cluster.inspect(1, |server| server.broker().image().topic_configs("orders-old").cloned()).unwrap();
+            let options = cluster.inspect(1, |server| server.broker().node.image().topic_configs("orders-old").cloned()).unwrap();
             assert_eq!(options.unwrap()["retention.ms"], "-1");
             cluster.power_off(&[1]).await;
             cluster.restart(1).await;

@@ -25,7 +25,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let entries = described.context("the cluster did not describe its options")?.context("cannot read the cluster's options")?;
     let value = |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
     let is_masked = entries.iter().any(|entry| entry.name == BALANCER_STATE && entry.value.is_none());
-    ensure!(!is_masked, "the balancer's state is unknown, because the broker that responded runs an earlier release");
+    ensure!(!is_masked, "the balancer's state is unknown, because the broker that responded hides it");
     // The state is stored in the metadata, so it outlasts the controller that wrote it.
     admin.describe_quorum().await.context("the balancer is not running, because no active controller responds")?;
     println!("Balancer: {}", value(BALANCER_STATE).unwrap_or("disabled; it needs milena.balancer.enable=true and two or more brokers"));

@@ -101,8 +101,7 @@ async fn wait_for_isrs(admin: &Admin, id: i32) -> anyhow::Result<()> {
         } else if Clock::Real.monotonic() >= deadline {
             waiting::complete(&view).map_err(|gaps| anyhow::anyhow!("the state of the cluster is unknown: {}", gaps.join("; ")))?;
             bail!(
-                "{LEAVE_ISR} is set for broker {id}, but it is still in the ISR of {}: the leader is older than release 0.9.0 and ignores \
-                 the option, or another replica does not keep up",
+                "{LEAVE_ISR} is set for broker {id}, but it is still in the ISR of {}: another replica does not keep up",
                 names(&waiting)
             );
         }
@@ -145,9 +144,6 @@ fn why_not_moved(view: &ClusterView, movable: &[TopicPartition]) -> String {
     }
     let cause = match view.active_controller().and_then(|id| view.nodes.get(&id)) {
         None => "there is no active controller".to_owned(),
-        Some(node) if node.incarnation.is_none() => {
-            format!("the active controller, node {}, is an older release that ignores the option; upgrade the controllers", node.id)
-        }
         Some(_) => "`milena cluster status` may show why the other replicas cannot lead".to_owned(),
     };
     format!("it still leads {}: {cause}", names(movable))

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use bytesize::ByteSize;
 use indicatif::HumanBytes;
 use milena_admin::storage::{self, StorageError, StorageRequest};
 use milena_client::admin::{Admin, ConfigChange, ConfigResource};
@@ -194,11 +193,12 @@ impl Common {
 }
 
 fn parse_rate(text: &str) -> anyhow::Result<u64> {
-    let rate = text.trim_end_matches("/s").parse::<ByteSize>().ok().context("expected bytes per second, such as 1000000, 10MB or 50MiB")?;
+    let size = text.trim_end_matches("/s");
+    let rate = size.parse().ok().or_else(|| milena_admin::units::bytes(size));
+    let rate = rate.context("expected bytes per second, such as 1000000, 10MB or 50MiB")?;
     // Catches a forgotten unit.
-    ensure!(rate >= ByteSize::kib(1), "the rate is in bytes per second and must be at least 1KiB");
-    ensure!(i64::try_from(rate.as_u64()).is_ok(), "the rate is too high; omit --throttle for no limit");
-    Ok(rate.as_u64())
+    ensure!(rate >= 1024, "the rate is in bytes per second and must be at least 1KiB");
+    Ok(rate.unsigned_abs())
 }
 
 #[cfg(test)]

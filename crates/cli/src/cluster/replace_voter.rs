@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use milena_client::admin::{Admin, QuorumDescription, QuorumEndpoint, QuorumReplica};
+use milena_config::listener::HostPort;
 use milena_os::clock::Clock;
 use milena_protocol::Uuid;
 
@@ -119,6 +120,6 @@ fn find(replicas: &[QuorumReplica], id: i32) -> Option<&QuorumReplica> {
 }
 
 fn parse_address(text: &str) -> Result<(String, u16), &'static str> {
-    let parsed = text.rsplit_once(':').and_then(|(host, port)| Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?)));
+    let parsed = HostPort::parse_lenient(text).ok().map(|address| (address.host, address.port));
     parsed.filter(|(host, port)| !host.is_empty() && *port != 0).ok_or("expected HOST:PORT")
 }

@@ -85,7 +85,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 async fn list(admin: &Admin, id: i32, topic: &str) -> anyhow::Result<Vec<StrayReport>> {
     let report = call(admin, id, &StorageRequest::DescribeStrays { topic: topic.to_owned() }).await;
-    Ok(report.with_context(|| format!("broker {id} did not list its strays; it may run an earlier release"))?.stray_logs)
+    Ok(report.with_context(|| format!("broker {id} did not list its strays"))?.stray_logs)
 }
 
 /// The most complete stray of each partition.

@@ -115,10 +115,7 @@ fn print_result(id: i32, before: &StorageReport, after: &StorageReport, topic: O
         println!("  {} {}-{}: {what}", if repair.is_skipped { "Skipped" } else { "Repaired" }, repair.topic, repair.partition);
     }
     if let uncompared @ 1.. = usize::try_from(after.scrub.uncompared - before.scrub.uncompared).unwrap_or(usize::MAX) {
-        println!(
-            "  Not compared in full: {}, because other replicas are out of sync or run an earlier release.",
-            count(uncompared, "replica")
-        );
+        println!("  Not compared in full: {}, because other replicas are out of sync.", count(uncompared, "replica"));
     }
     let failures = usize::try_from(after.scrub.failures - before.scrub.failures).unwrap_or(usize::MAX);
     let unread = (failures > 0).then(|| format!("broker {id} could not verify {}; see its log", count(failures, "log")));

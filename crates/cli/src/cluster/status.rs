@@ -161,9 +161,8 @@ fn size(node: &NodeView) -> Option<u64> {
     log_directories(node).into_iter().map(|disk| disk.log_bytes).reduce(u64::saturating_add)
 }
 
-/// Every Milena release that reports an incarnation but no version precedes 0.5.0.
 fn version(node: &NodeView) -> Option<String> {
-    node.version().or(node.incarnation.as_ref().map(|_| "<0.5.0")).map(str::to_owned)
+    node.version().map(str::to_owned)
 }
 
 /// The broker table has no row for a dedicated controller.
@@ -189,12 +188,9 @@ fn broker_table(view: &ClusterView) -> String {
         let size = size(node).map(|size| HumanBytes(size).to_string());
         [Some(node.id.to_string()), address, broker.rack.clone(), Some(state.to_owned()), replicas, leaders, size, version(node)]
             .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+            .into()
     };
-    let header = ["BROKER", "ADDRESS", "RACK", "STATE", "REPLICAS", "LEADERS", "SIZE", "VERSION"].map(str::to_owned);
-    let rows: Vec<[String; 8]> = [header].into_iter().chain(view.brokers().map(row)).collect();
-    let widths: [usize; 8] = std::array::from_fn(|column| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0));
-    let line = |row: &[String; 8]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")).collect::<String>();
-    rows.iter().map(|row| format!("{}\n", line(row).trim_end())).collect()
+    milena_tools::spaced_table("BROKER ADDRESS RACK STATE REPLICAS LEADERS SIZE VERSION", view.brokers().map(row))
 }
 
 /// The number of partitions and the first few names.
@@ -233,10 +229,10 @@ mod tests {
 
     #[test]
     fn a_dedicated_controller_shows_its_version() {
-        let voters = json!({"1": {"report": {"version": "0.5.0"}}, "2": {"report": {"incarnation": "a"}}, "3": {}});
+        let voters = json!({"1": {"report": {"version": "0.5.0"}}, "3": {}});
         let mut view = ClusterView::default();
         view.merge(serde_json::from_str(&json!({"voters": voters}).to_string()).unwrap());
-        let expected = "Dedicated controllers: 1 (version 0.5.0), 2 (version <0.5.0), 3 (version unknown)";
+        let expected = "Dedicated controllers: 1 (version 0.5.0), 3 (version unknown)";
         assert_eq!(controller_versions(&view).unwrap(), expected);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use chrono::{DateTime, SecondsFormat};
 use indicatif::HumanBytes;
+use milena_admin::storage::verify::CallError;
 use milena_admin::storage::verify::{self, Brokers, Findings, Verification};
 use milena_admin::storage::{BackupReport, BackupTopic, OwnerState, StorageReport, StorageRequest, TierPartition, call};
 use milena_client::admin::Admin;
@@ -39,11 +40,8 @@ impl Brokers for Remote<'_> {
         Ok(self.admin.describe_cluster().await.map_err(|error| error.to_string())?.nodes.iter().map(|node| node.id).collect())
     }
 
-    async fn call(&self, broker: i32, request: &StorageRequest) -> Result<StorageReport, String> {
-        call(self.admin, broker, request).await.map_err(|error| match error.to_string() {
-            text if text.contains("INVALID_REQUEST") => format!("broker {broker} runs an earlier release; upgrade it first"),
-            text => text,
-        })
+    async fn call(&self, broker: i32, request: &StorageRequest) -> Result<StorageReport, CallError> {
+        call(self.admin, broker, request).await.map_err(CallError::from)
     }
 
     async fn sleep(&self, duration: Duration) {
@@ -66,12 +64,7 @@ pub(super) fn describe_time(time_ms: i64, now_ms: i64) -> String {
 }
 
 fn age(time_ms: i64, now_ms: i64) -> String {
-    match now_ms.saturating_sub(time_ms).max(0) / 1000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
+    milena_tools::age(now_ms.saturating_sub(time_ms) as f64 / 1000.0)
 }
 
 pub(super) fn print_owner(backup: &BackupReport) {
@@ -176,7 +169,7 @@ pub(super) fn conclude(findings: &Findings, subject: &str) -> anyhow::Result<()>
 pub(super) async fn scrub(admin: &Admin, topic: Option<&str>) -> anyhow::Result<Vec<String>> {
     let (brokers, mut problems, mut copies) = (Remote::new(admin), Vec::new(), 0);
     for broker in brokers.live().await.map_err(anyhow::Error::msg)? {
-        // A release without tiering refuses the request, and a broker without a store has no report.
+        // A broker without a store has no report.
         let has_store = call(admin, broker, &StorageRequest::Describe).await?.tier.is_some_and(|tier| !tier.is_rehearsal);
         if !has_store {
             continue;
@@ -184,10 +177,6 @@ pub(super) async fn scrub(admin: &Admin, topic: Option<&str>) -> anyhow::Result<
         let report = call(admin, broker, &StorageRequest::DescribeTier).await.with_context(|| format!("broker {broker}"))?;
         let is_wanted = |it: &TierPartition| topic.is_none_or(|topic| it.topic == topic) && it.stored_end > Some(it.local_start);
         for partition in report.tier.into_iter().flat_map(|tier| tier.partitions).filter(is_wanted) {
-            if partition.topic_id.is_none() {
-                println!("Broker {broker} runs an earlier release, which does not verify uploaded copies.");
-                break;
-            }
             problems.extend(scrub_copy(&brokers, broker, &partition).await.map_err(anyhow::Error::msg)?);
             copies += 1;
         }

@@ -15,7 +15,7 @@ use super::{Connection, count, store};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const REHEARSAL: &str = "This cluster is a rehearsal: it reads the store, and uploads and deletes nothing.";
-const UNSTAMPED: &str = "The store cannot tell this cluster from another one with its ID. Once no rollback is planned, run \
+const UNSTAMPED: &str = "The store cannot tell this cluster from another one with its ID. Run \
                          `milena cluster tier claim --execute`.";
 const UNFINISHED: &str = "the restore is unfinished, so the metadata is not backed up; run the same `milena cluster restore` again";
 
@@ -68,7 +68,7 @@ struct VerifyArguments {
 
 /// Make this cluster the owner of the store's prefix, without restoring anything.
 ///
-/// Use it once after an upgrade from release 0.3.0, after moving to another store, or to take the prefix back from a restored cluster.
+/// Use it when `milena cluster tier` advises it, after moving to another store, or to take the prefix back from a restored cluster.
 /// The former owner can no longer upload or delete. Where its records differ from this cluster's, their objects are kept for seven days.
 #[derive(Debug, clap::Args)]
 struct ClaimArguments {
@@ -250,10 +250,5 @@ pub(super) fn print_partitions(partitions: Vec<&TierPartition>) {
 }
 
 pub(super) fn print_table(headings: &str, rows: impl Iterator<Item = Vec<String>>) {
-    let rows: Vec<Vec<String>> = std::iter::once(headings.split(' ').map(str::to_owned).collect()).chain(rows).collect();
-    let widths: Vec<usize> = (0..rows[0].len()).map(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0)).collect();
-    for row in rows {
-        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        println!("{}", cells.join("  ").trim_end());
-    }
+    print!("{}", milena_tools::spaced_table(headings, rows));
 }

@@ -1,6 +1,6 @@
 //! Formats a container's empty directories from the variables of Kafka's images.
 
-use milena_broker::storage::info;
+use milena_broker::startup::format::info;
 use milena_config::BrokerConfig;
 use milena_engine::metadata::{ScramCredential, ScramUser};
 use milena_os::Os;

@@ -56,7 +56,7 @@ impl Disposable {
     /// Waits for the other brokers and for the topics, and then reports to the parent.
     pub(crate) async fn report_ready(&self, config: &BrokerConfig, server: &Server, topics: &StartupTopics) -> anyhow::Result<()> {
         until(server, |image| image.brokers().filter(|broker| image.is_live(broker.id)).count() >= self.dev_brokers).await;
-        let missing = topics.missing(&server.broker().image());
+        let missing = topics.missing(&server.broker().node.image());
         if !missing.is_empty() && config.node_id == 1 {
             let admin = match &self.dev_internal_address {
                 Some(address) => Admin::new(ClientConfig::new(address.clone()))?,
@@ -76,7 +76,7 @@ impl Disposable {
 }
 
 async fn until(server: &Server, condition: impl Fn(&Image) -> bool) {
-    while !condition(&server.broker().image()) {
+    while !condition(&server.broker().node.image()) {
         Clock::Real.sleep(POLL_INTERVAL).await;
     }
 }

@@ -6,13 +6,14 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_client::wire::{Header, decode_response};
 use milena_os::clock::Clock;
 use milena_protocol::api::ApiKey;
 use milena_protocol::messages::produce_request::ProduceRequest;
+use milena_support::lock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream};
@@ -83,7 +84,7 @@ async fn relay(mut client: TcpStream, node: SocketAddr, acks: AcksToLose) -> io:
     let (from_client, mut to_client) = client.split();
     let (from_node, mut to_node) = node.split();
     let pending = Mutex::new(VecDeque::<Header>::new());
-    let pending = || pending.lock().unwrap_or_else(PoisonError::into_inner);
+    let pending = || lock(&pending);
     let note_request = |frame: &[u8]| {
         if let Some(header) = produce_header(frame).filter(|_| acks.is_armed()) {
             pending().truncate(PENDING_REQUESTS_MAX - 1);

@@ -217,7 +217,8 @@ fn a_start_that_takes_long_says_so() {
 #[test]
 fn a_logger_name_selects_the_events_of_its_module() {
     let directory = tempfile::tempdir().unwrap();
-    let mut broker = Broker::start(directory.path(), &["log.level=off,milena_broker::server=info,milena_broker::connection=debug"]);
+    let mut broker =
+        Broker::start(directory.path(), &["log.level=off,milena_broker::server=info,milena_broker::network::connection=debug"]);
     let mut client = TcpStream::connect(broker.event("listening")["address"].as_str().unwrap()).unwrap();
     // ApiVersions v0 without a client id.
     client.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 255, 255]).unwrap();

@@ -10,7 +10,7 @@ use milena_protocol::messages::delete_acls_response::DeleteAclsMatchingAcl;
 use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
 
 use super::routing::{check, missing, routed};
-use super::{Admin, Each};
+use super::{Admin, ItemResults};
 use crate::Result;
 use crate::cluster::Target;
 
@@ -175,8 +175,7 @@ impl From<&Acl> for AclFilter {
 
 impl Admin {
     /// Creates up to 10,000 ACLs. One that exists already is a success.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_create_acls`")]
-    pub async fn create_acls(&self, acls: &[Acl]) -> Result<Each<Acl, ()>> {
+    pub async fn try_create_acls(&self, acls: &[Acl]) -> Result<ItemResults<Acl, ()>> {
         let creations = acls.iter().map(|acl| AclCreation {
             resource_type: acl.resource.kind.to_wire(),
             resource_name: acl.resource.name.clone(),
@@ -195,6 +194,7 @@ impl Admin {
             routed(results.collect())
         })
         .await
+        .map(ItemResults)
     }
 
     /// The ACLs that `filter` selects, sorted. A broker applies a change a moment after another one has acknowledged it.

@@ -45,10 +45,13 @@ impl Admin {
     }
 
     /// Commits offsets for a group that has no members. A group with members rejects them with `UNKNOWN_MEMBER_ID`.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_alter_group_offsets`")]
-    pub async fn alter_group_offsets(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<Each<TopicPartition, ()>> {
+    pub async fn try_alter_group_offsets(
+        &self,
+        group: &str,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<ItemResults<TopicPartition, ()>> {
         let offsets = offsets.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::new(*offset)));
-        self.commit_offsets::<BY_NAME>(group, &offsets.collect(), -1).await
+        self.commit_offsets::<BY_NAME>(group, &offsets.collect(), -1).await.map(ItemResults)
     }
 
     /// As [`try_alter_group_offsets`](Self::try_alter_group_offsets), with the metadata and the leader epoch of each offset.
@@ -98,8 +101,7 @@ impl Admin {
     }
 
     /// Deletes offsets of topics that the group does not subscribe to.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_delete_group_offsets`")]
-    pub async fn delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<Each<TopicPartition, ()>> {
+    pub async fn try_delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<ItemResults<TopicPartition, ()>> {
         let topics = indexes_by_topic(partitions).map(|(name, indexes)| OffsetDeleteRequestTopic {
             name,
             partitions: indexes.into_iter().map(|partition_index| OffsetDeleteRequestPartition { partition_index }).collect(),
@@ -115,6 +117,7 @@ impl Admin {
             Ok(results)
         })
         .await
+        .map(ItemResults)
     }
 }
 

@@ -9,7 +9,7 @@ use milena_protocol::messages::describe_producers_response::{DescribeProducersRe
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 
 use super::routing::{by_topic, indexes_by_topic, missing};
-use super::{Admin, Each};
+use super::{Admin, Each, ItemResults};
 use crate::{Error, ErrorKind, Result, TopicPartition};
 
 /// Which offset of a partition to look up.
@@ -111,8 +111,7 @@ impl Admin {
     }
 
     /// Deletes the records before each offset (-1 is the high watermark) and returns the new low watermarks.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_delete_records`")]
-    pub async fn delete_records(&self, before: &BTreeMap<TopicPartition, i64>) -> Result<Each<TopicPartition, i64>> {
+    pub async fn try_delete_records(&self, before: &BTreeMap<TopicPartition, i64>) -> Result<ItemResults<TopicPartition, i64>> {
         let build = |led: &[TopicPartition], _| {
             let partitions = led
                 .iter()
@@ -131,6 +130,7 @@ impl Admin {
             results
         })
         .await
+        .map(ItemResults)
     }
 
     /// The idempotent and transactional producers that each leader remembers.

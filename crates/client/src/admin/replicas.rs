@@ -18,7 +18,7 @@ use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 
 use super::routing::{by_topic, check, indexes_by_topic, routed};
-use super::{Admin, Each};
+use super::{Admin, Each, ItemResults};
 use crate::cluster::{Lane, Route, Target};
 use crate::{Error, ErrorKind, Result, TopicPartition};
 
@@ -65,12 +65,11 @@ pub struct ReplicaLog {
 
 impl Admin {
     /// Starts moving each partition to the given replicas. `None` cancels the partition's reassignment.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_alter_reassignments`")]
-    pub async fn alter_reassignments(
+    pub async fn try_alter_reassignments(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
         factor_change: ReplicationFactorChange,
-    ) -> Result<Each<TopicPartition, ()>> {
+    ) -> Result<ItemResults<TopicPartition, ()>> {
         let partitions = targets.iter().map(|(it, replicas)| {
             (it, ReassignablePartition { partition_index: it.partition(), replicas: replicas.clone(), ..Default::default() })
         });
@@ -92,6 +91,7 @@ impl Admin {
             routed(results)
         })
         .await
+        .map(ItemResults)
     }
 
     pub async fn list_reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
@@ -111,8 +111,11 @@ impl Admin {
     }
 
     /// Elects leaders for `partitions`, or for all that need one. A named partition that needs none has `ELECTION_NOT_NEEDED`.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_elect_leaders`")]
-    pub async fn elect_leaders(&self, election: ElectionType, partitions: Option<&[TopicPartition]>) -> Result<Each<TopicPartition, ()>> {
+    pub async fn try_elect_leaders(
+        &self,
+        election: ElectionType,
+        partitions: Option<&[TopicPartition]>,
+    ) -> Result<ItemResults<TopicPartition, ()>> {
         let topic = |(topic, partitions)| TopicPartitions { topic, partitions, ..Default::default() };
         let request = ElectLeadersRequest {
             election_type: election.to_wire(),
@@ -132,6 +135,7 @@ impl Admin {
             routed(results)
         })
         .await
+        .map(ItemResults)
     }
 
     /// The log directories of a broker, ordered by path.
@@ -196,8 +200,11 @@ impl Admin {
     }
 
     /// Starts moving a broker's replicas to the given log directories, which are absolute paths.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_alter_replica_log_dirs`")]
-    pub async fn alter_replica_log_dirs(&self, broker: i32, moves: &BTreeMap<TopicPartition, String>) -> Result<Each<TopicPartition, ()>> {
+    pub async fn try_alter_replica_log_dirs(
+        &self,
+        broker: i32,
+        moves: &BTreeMap<TopicPartition, String>,
+    ) -> Result<ItemResults<TopicPartition, ()>> {
         let mut by_path: BTreeMap<&String, Vec<&TopicPartition>> = BTreeMap::new();
         moves.iter().for_each(|(partition, path)| by_path.entry(path).or_default().push(partition));
         let dirs = by_path.into_iter().map(|(path, partitions)| {
@@ -211,7 +218,7 @@ impl Admin {
             let partition = |index| TopicPartition::new(topic.topic_name.as_str(), index);
             results.extend(topic.partitions.iter().map(|it| (partition(it.partition_index), check(it.error_code, None))));
         }
-        Ok(results)
+        Ok(ItemResults(results))
     }
 }
 

@@ -17,7 +17,7 @@ use milena_protocol::{RawTaggedField, extensions};
 
 use super::groups::partitions;
 use super::routing::{by_topic, check, missing, routed};
-use super::{Admin, Each, GroupDescription, GroupMember};
+use super::{Admin, Each, GroupDescription, GroupMember, ItemResults};
 use crate::cluster::Target;
 use crate::{Result, TopicPartition};
 
@@ -103,12 +103,11 @@ impl Admin {
 
     /// Sets start offsets, and discards the delivery state of those partitions. It creates the group if needed. A group with members
     /// is the error `NON_EMPTY_GROUP`.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_alter_share_group_offsets`")]
-    pub async fn alter_share_group_offsets(
+    pub async fn try_alter_share_group_offsets(
         &self,
         group: &str,
         offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<Each<TopicPartition, ()>> {
+    ) -> Result<ItemResults<TopicPartition, ()>> {
         let entries = offsets.iter().map(|(partition, offset)| {
             let partition_index = partition.partition();
             (partition, AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: *offset, ..Default::default() })
@@ -131,11 +130,11 @@ impl Admin {
             routed(results)
         })
         .await
+        .map(ItemResults)
     }
 
     /// Deletes a share group's state of `topics`. A group with members is the error `NON_EMPTY_GROUP`.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_delete_share_group_offsets`")]
-    pub async fn delete_share_group_offsets(&self, group: &str, topics: &[String]) -> Result<Each<String, ()>> {
+    pub async fn try_delete_share_group_offsets(&self, group: &str, topics: &[String]) -> Result<ItemResults<String, ()>> {
         let listed = topics.iter().map(|topic| DeleteShareGroupOffsetsRequestTopic { topic_name: topic.clone(), ..Default::default() });
         let request = DeleteShareGroupOffsetsRequest { group_id: group.to_owned(), topics: listed.collect(), ..Default::default() };
         self.call(&Target::Group(group.to_owned()), request, |response| {
@@ -145,6 +144,7 @@ impl Admin {
             routed(results)
         })
         .await
+        .map(ItemResults)
     }
 }
 

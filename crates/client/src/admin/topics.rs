@@ -17,7 +17,7 @@ use milena_protocol::{ErrorCode, Uuid};
 
 use super::permissions::operations;
 use super::routing::{check, missing, routed};
-use super::{Admin, Each, Effect};
+use super::{Admin, Each, Effect, ItemResults};
 use crate::cluster::Target;
 use crate::{Error, ErrorKind, Result};
 
@@ -93,9 +93,8 @@ pub struct PartitionDescription {
 
 impl Admin {
     /// Creates topics and returns their ids. Other brokers may learn of a topic shortly after this call returns.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_create_topics`")]
-    pub async fn create_topics(&self, topics: &[NewTopic]) -> Result<Each<String, Uuid>> {
-        self.within_quota(topics, |topic| &topic.0.name, |topics| self.create_topics_once(topics, Effect::Change)).await
+    pub async fn try_create_topics(&self, topics: &[NewTopic]) -> Result<ItemResults<String, Uuid>> {
+        self.within_quota(topics, |topic| &topic.0.name, |topics| self.create_topics_once(topics, Effect::Change)).await.map(ItemResults)
     }
 
     /// Checks whether each topic could be created, and creates none.
@@ -119,9 +118,9 @@ impl Admin {
         .await
     }
 
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_delete_topics`")]
-    pub async fn delete_topics(&self, names: &[String]) -> Result<Each<String, ()>> {
-        self.within_quota(names, String::as_str, |names| self.delete_topics_once(names)).await
+    /// Deletes topics.
+    pub async fn try_delete_topics(&self, names: &[String]) -> Result<ItemResults<String, ()>> {
+        self.within_quota(names, String::as_str, |names| self.delete_topics_once(names)).await.map(ItemResults)
     }
 
     async fn delete_topics_once(&self, names: Vec<String>) -> Result<Each<String, ()>> {

@@ -10,7 +10,7 @@ use milena_protocol::messages::write_txn_markers_request::{WritableTxnMarker, Wr
 use tokio::time::Instant;
 
 use super::routing::{check, missing};
-use super::{Admin, Each};
+use super::{Admin, Each, ItemResults};
 use crate::cluster::{Target, Topics};
 use crate::config::property::wire_millis;
 use crate::{Error, ErrorKind, Result, TopicPartition};
@@ -97,8 +97,7 @@ impl Admin {
     }
 
     /// Fences the producer of each transactional ID, and waits until its transaction has ended. An open one is aborted.
-    #[deprecated(since = "0.2.0", note = "if its results are unused, failures go unnoticed; use `try_fence_producers`")]
-    pub async fn fence_producers(&self, ids: &[String]) -> Result<Each<String, ()>> {
+    pub async fn try_fence_producers(&self, ids: &[String]) -> Result<ItemResults<String, ()>> {
         let (mut results, deadline) = (Each::new(), self.cluster.deadline());
         for id in ids {
             let request = InitProducerIdRequest {
@@ -110,7 +109,7 @@ impl Admin {
             let fenced = self.cluster.call(&target, deadline, |_| Ok(request.clone()), |response| Error::check(response.error_code, None));
             results.insert(id.clone(), fenced.await);
         }
-        Ok(results)
+        Ok(ItemResults(results))
     }
 
     /// Writes an abort marker to one partition, bypassing the coordinator.

@@ -124,7 +124,7 @@ async fn negotiate(stream: &mut ClientStream, client_id: &Bytes) -> Result<ApiVe
         client_software_version: env!("CARGO_PKG_VERSION").into(),
         ..Default::default()
     };
-    let mut header = Header { version: ApiVersionsRequest::HIGHEST, correlation_id: 0, client_id: client_id.clone() };
+    let mut header = Header { version: <ApiVersionsRequest as wire::Request>::HIGHEST, correlation_id: 0, client_id: client_id.clone() };
     let mut frames = Frames::new(HANDSHAKE_BYTES);
     let mut encoder = Encoder::new();
     loop {

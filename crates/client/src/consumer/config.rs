@@ -423,21 +423,13 @@ fn offset_reset(value: &str) -> Result<OffsetReset, Expected> {
         ("end", OffsetReset::Latest),
         ("error", OffsetReset::None),
     ];
-    let by_duration = value.strip_prefix("by_duration:").and_then(lenient_duration);
+    let by_duration = value.strip_prefix("by_duration:").and_then(property::iso_duration);
     by_duration
         .filter(|duration| *duration != Duration::MAX)
         .map(OffsetReset::ByDuration)
         .or(choice(value, &named).ok())
         .or(choice(value, &librdkafka).ok())
         .ok_or_else(|| Expected("earliest, latest, none or a duration such as by_duration:P1DT2H".into()))
-}
-
-/// Unlike a broker, the client also takes seconds without a leading digit, or with more than nine decimals.
-fn lenient_duration(text: &str) -> Option<Duration> {
-    let Some((before, after)) = text.split_once('.') else { return property::iso_duration(text) };
-    let (fraction, unit) = after.split_at(after.bytes().take_while(u8::is_ascii_digit).count());
-    let zero = if fraction.is_empty() || before.ends_with(|c: char| c.is_ascii_digit()) { "" } else { "0" };
-    property::iso_duration(&format!("{before}{zero}.{fraction:.9}{unit}"))
 }
 
 #[cfg(test)]
@@ -447,7 +439,6 @@ mod tests {
     #[test]
     fn a_reset_duration_must_be_valid_and_finite() {
         assert_eq!(offset_reset("by_duration:PT1.5S"), Ok(OffsetReset::ByDuration(Duration::from_millis(1500))));
-        assert_eq!(offset_reset("by_duration:PT.5000000000001S"), Ok(OffsetReset::ByDuration(Duration::from_millis(500))));
         assert!(offset_reset("by_duration:P1M").is_err() && offset_reset("by_duration:PT.S").is_err());
         assert!(offset_reset(&format!("by_duration:P{}D", "9".repeat(400))).is_err());
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use milena_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use milena_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use milena_protocol::{Encoder, ErrorCode};
-use milena_security::kerberos::{self, ClientExchange, KerberosError};
+use milena_security::kerberos::{ClientExchange, KerberosError};
 use milena_security::sasl::{Exchange, Mechanism, SaslError};
 
 use super::{Header, Request, ResponseError, decode_response, encode_request};
@@ -22,14 +22,6 @@ pub struct Login {
     header: Header,
     has_mechanism: bool,
 }
-
-// Auto traits are part of the public API.
-const _: () = {
-    const fn has_auto_traits<T: Send + Sync + Unpin + std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
-    has_auto_traits::<Login>();
-    has_auto_traits::<LoginStep>();
-    has_auto_traits::<crate::ClientConfig>();
-};
 
 #[derive(Debug)]
 enum AnyExchange {
@@ -59,9 +51,6 @@ pub enum LoginError {
     Sasl(#[from] SaslError),
     #[error(transparent)]
     Response(#[from] ResponseError),
-    /// As [`LoginError::Mechanism`], for GSSAPI.
-    #[error("the listener does not offer the SASL mechanism GSSAPI, but {}", .offered.join(", "))]
-    NoKerberos { offered: Vec<String> },
     /// The server's Kerberos messages are not acceptable.
     #[error(transparent)]
     Kerberos(#[from] KerberosError),
@@ -74,18 +63,18 @@ impl Login {
 
     /// Also returns the first frame to send. `version` is that of SaslAuthenticate.
     pub fn new(exchange: Exchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
-        Self::begin(exchange.mechanism().name(), AnyExchange::Sasl(exchange), client_id, version)
+        Self::begin(AnyExchange::Sasl(exchange), client_id, version)
     }
 
     /// As [`Login::new`], for GSSAPI.
     pub fn with_kerberos(exchange: ClientExchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
-        Self::begin(kerberos::MECHANISM, AnyExchange::Kerberos(exchange), client_id, version)
+        Self::begin(AnyExchange::Kerberos(exchange), client_id, version)
     }
 
-    fn begin(mechanism: &str, exchange: AnyExchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
+    fn begin(exchange: AnyExchange, client_id: Bytes, version: i16) -> (Self, Vec<u8>) {
         let header = Header { version: version.clamp(0, Self::HIGHEST_VERSION), correlation_id: Self::CORRELATION_ID, client_id };
         let login = Self { exchange, header, has_mechanism: false };
-        let request = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
+        let request = SaslHandshakeRequest { mechanism: login.mechanism().name().to_owned() };
         let frame = encode(&login.handshake_header(), &request);
         (login, frame)
     }
@@ -96,12 +85,7 @@ impl Login {
             let response = decode_response::<SaslHandshakeRequest>(frame, &self.handshake_header())?;
             match ErrorCode::from_i16(response.error_code) {
                 Some(ErrorCode::UnsupportedSaslMechanism) => {
-                    return Err(match &self.exchange {
-                        AnyExchange::Sasl(exchange) => {
-                            LoginError::Mechanism { mechanism: exchange.mechanism(), offered: response.mechanisms }
-                        }
-                        AnyExchange::Kerberos(_) => LoginError::NoKerberos { offered: response.mechanisms },
-                    });
+                    return Err(LoginError::Mechanism { mechanism: self.mechanism(), offered: response.mechanisms });
                 }
                 Some(ErrorCode::IllegalSaslState) => return Err(LoginError::NoSasl),
                 _ => check(response.error_code, None)?,
@@ -135,6 +119,13 @@ impl Login {
     /// Whether the server has refused an OAuth token that worked before. The next login gets a new one.
     pub(crate) fn has_withdrawn_token(&self) -> bool {
         matches!(&self.exchange, AnyExchange::Sasl(exchange) if exchange.has_withdrawn_token())
+    }
+
+    fn mechanism(&self) -> Mechanism {
+        match &self.exchange {
+            AnyExchange::Sasl(exchange) => exchange.mechanism(),
+            AnyExchange::Kerberos(_) => Mechanism::Gssapi,
+        }
     }
 
     fn send(&self, message: Vec<u8>) -> LoginStep {

@@ -10,7 +10,7 @@ use milena_protocol::messages::response_header::ResponseHeader;
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder};
 
 pub use login::{Login, LoginError, LoginStep};
-pub use request::Request;
+pub use request::{Request, implemented_up_to};
 
 /// The header fields that the sender chooses.
 #[derive(Debug, Clone)]

@@ -20,6 +20,17 @@ pub trait Request {
     }
 }
 
+/// Limits `highest` to the versions of `key` that the client implements, which are those of Kafka 4.3.
+pub const fn implemented_up_to(key: ApiKey, highest: i16) -> i16 {
+    match key {
+        ApiKey::ApiVersions => 4,
+        ApiKey::DeleteGroups => 2,
+        ApiKey::StreamsGroupDescribe | ApiKey::StreamsGroupHeartbeat => 0,
+        ApiKey::TxnOffsetCommit => 5,
+        _ => highest,
+    }
+}
+
 macro_rules! throttle_time {
     () => {
         fn throttle_time_ms(response: &Self::Response) -> i32 {
@@ -34,7 +45,7 @@ macro_rules! answered {
         $(
             impl Request for messages::$request_module::$request {
                 const KEY: ApiKey = Self::KEY;
-                const HIGHEST: i16 = Self::HIGHEST;
+                const HIGHEST: i16 = implemented_up_to(Self::KEY, Self::HIGHEST);
                 type Response = messages::$response_module::$response;
 
                 fn encode(&self, out: &mut Encoder, version: i16) -> Result<(), EncodeError> {

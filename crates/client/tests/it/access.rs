@@ -73,7 +73,7 @@ async fn a_throttle_time_above_the_request_timeout_loses_no_record_and_no_connec
     admin.try_create_topics(&[NewTopic::new("orders")]).await.unwrap().all().unwrap();
     limit(&admin, "producer_byte_rate", 1000.0).await;
     limit(&admin, "consumer_byte_rate", 4000.0).await;
-    let (producer, metrics) = (producer(&address, &[("request.timeout.ms", "2000")]), &broker.server().broker().metrics);
+    let (producer, metrics) = (producer(&address, &[("request.timeout.ms", "2000")]), &broker.server().broker().node.metrics);
     let large = "x".repeat(3500);
     producer.send(ProducerRecord::new("orders").value(&large)).await.unwrap().await.unwrap();
     let connections = metrics.connections_accepted.get();

@@ -9,7 +9,7 @@
 
 use std::net::IpAddr;
 
-use super::{AclSupport, GROUP_PREFIX};
+use super::{GROUP_PREFIX, matches_host};
 
 /// The principal whose ACLs apply to every client.
 pub const ANY_PRINCIPAL: &str = "User:*";
@@ -35,7 +35,6 @@ pub struct Requester<'a> {
     /// Each is `Group:name`.
     pub groups: &'a [String],
     pub address: IpAddr,
-    pub enforces_subnets: bool,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
 }
@@ -80,8 +79,7 @@ impl<'a> Requester<'a> {
     pub fn is_covered_by(&self, rule: &Rule<'_>, operation: Operation) -> bool {
         let is_named = rule.operation == Operation::ALL || rule.operation == operation;
         let is_implied = !rule.is_denial && rule.operation.implies(operation);
-        let support = AclSupport { subnets: self.enforces_subnets, groups: true };
-        (is_named || is_implied) && self.principals().any(|own| own == rule.principal) && support.matches_host(rule.host, self.address)
+        (is_named || is_implied) && self.principals().any(|own| own == rule.principal) && matches_host(rule.host, self.address)
     }
 
     /// The principals whose ACLs apply.

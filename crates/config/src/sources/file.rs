@@ -10,7 +10,7 @@ use crate::properties::{Entry, Properties, entries};
 pub fn parse(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Properties, SourceError> {
     let mut properties = Properties::default();
     let mut lines = BTreeMap::new();
-    for entry in entries(&encoding::decode(bytes)?) {
+    for entry in entries(&encoding::decode_lossy(bytes)) {
         let Entry { line, key, value } = entry.map_err(SourceError::File)?;
         // Text pasted from a web page often carries no-break or zero-width spaces.
         let name = key.trim_matches(|character: char| character.is_whitespace() || character == '\u{200b}');

@@ -11,13 +11,13 @@
 
 mod bitnami;
 mod defaults;
-mod existing_data;
 mod exposure;
 mod file;
 mod images;
 mod kafka_variables;
 mod listeners;
 mod merge;
+mod migration;
 mod notice;
 #[cfg(test)]
 mod security_tests;
@@ -37,7 +37,6 @@ use crate::properties::{Properties, PropertiesError};
 use crate::providers::{self, Host, Providers, Secrets};
 use crate::{BrokerConfig, Levels, Loaded, Warning, retired};
 
-pub use crate::encoding::EncodingError;
 pub use bitnami::ScramUser;
 pub use file::parse as parse_file;
 pub use kafka_variables::is_security_variable;
@@ -70,8 +69,6 @@ pub struct Merged {
 /// Why the sources do not yield a configuration.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum SourceError {
-    #[error(transparent)]
-    Encoding(#[from] EncodingError),
     #[error(transparent)]
     File(PropertiesError),
     #[error("--override: {0}")]
@@ -142,13 +139,11 @@ impl Sources<'_> {
         let is_bitnami = bitnami::is_used(&merge) && (is_defaults || self.file.is_none());
         let scram_users = bitnami::apply(&mut merge, is_bitnami);
         exposure::refuse_weakened(&mut merge);
-        let (mut properties, ignored_variables) = merge.finish().map_err(LoadError::Refused)?;
+        let (properties, ignored_variables) = merge.finish().map_err(LoadError::Refused)?;
 
-        let load = |properties: &Properties| BrokerConfig::load(properties).map_err(|faults| redacted(faults, &secrets));
-        let mut loaded = load(&properties)?;
-        if existing_data::protect(self, &loaded.config, &mut properties, read_meta, notices) {
-            loaded = load(&properties)?;
-        }
+        let mut loaded = BrokerConfig::load(&properties).map_err(|faults| redacted(faults, &secrets))?;
+        migration::check_directories(self, &loaded.config, &properties, read_meta, notices)
+            .map_err(|refusal| LoadError::Refused(vec![refusal]))?;
         Arc::make_mut(&mut loaded.config.settings).secrets = secrets;
         check_client_trust(&loaded.config, is_bitnami, notices)?;
         loaded.warnings.retain(|warning| host_is_given || !matches!(warning, Warning::TakenOver { name: "host.name", .. }));

@@ -27,12 +27,6 @@ pub enum Notice {
     VariableIgnored { variable: String, reason: &'static str },
     #[error("an address is advertised, but the broker listens on 127.0.0.1 only; set `listeners` to accept remote clients")]
     LoopbackOnly,
-    #[error(
-        "{} already holds the data of node {node_id}, so the broker keeps using it and ignores {ignored}; \
-         to switch, move that directory or set log.dirs and node.id with MILENA_* variables or --override",
-        directory.display()
-    )]
-    ExistingDataKept { directory: PathBuf, node_id: i32, ignored: String },
     #[error("{} holds data that this configuration does not use; name it in log.dirs to serve it", directory.display())]
     ExistingDataUnused { directory: PathBuf },
     #[error(

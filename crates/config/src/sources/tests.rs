@@ -4,6 +4,10 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// `words`: upper-case pairs are environment variables, the others are overrides. `formatted`: directories with data of node 1.
 fn load(file: Option<&[u8]>, words: &str, formatted: &[&str]) -> (BrokerConfig, Vec<String>) {
+    try_load(file, words, formatted).unwrap()
+}
+
+fn try_load(file: Option<&[u8]>, words: &str, formatted: &[&str]) -> Result<(BrokerConfig, Vec<String>), SourceError> {
     let (variables, overrides): (Vec<_>, Vec<_>) =
         words.split_whitespace().map(str::to_owned).partition(|word| word.starts_with(char::is_uppercase));
     let environment: Vec<_> =
@@ -13,8 +17,8 @@ fn load(file: Option<&[u8]>, words: &str, formatted: &[&str]) -> (BrokerConfig, 
         Some([("node.id", "1"), ("directory.id", name)].into_iter().collect())
     };
     let mut notices = Vec::new();
-    let loaded = Sources { file, environment: &environment, overrides: &overrides }.load(read_meta, &mut notices).unwrap();
-    (loaded.config, notices.iter().map(ToString::to_string).collect())
+    let loaded = Sources { file, environment: &environment, overrides: &overrides }.load(read_meta, &mut notices)?;
+    Ok((loaded.config, notices.iter().map(ToString::to_string).collect()))
 }
 
 fn identity(config: &BrokerConfig) -> (i32, &str) {
@@ -24,10 +28,9 @@ fn identity(config: &BrokerConfig) -> (i32, &str) {
 #[test]
 fn every_encoding_gives_the_same_configuration() {
     let text = "log.retention.hours=720\r\nlog.dirs=données\r\n";
-    let files: [Vec<u8>; 5] = [
+    let files: [Vec<u8>; 4] = [
         [text.as_bytes(), b"# dur\xe9e"].concat(),
         [b"\xef\xbb\xbf", text.as_bytes(), b"# dur\xe9e"].concat(),
-        text.chars().map(|character| u8::try_from(character).unwrap()).collect(),
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         text.replace('=', "\u{a0}=\u{a0}").into_bytes(),
     ];
@@ -112,7 +115,7 @@ fn legacy_address_options_are_completed_from_the_listener() {
 }
 
 #[test]
-fn an_upgrade_keeps_the_existing_directory() {
+fn a_node_with_data_in_its_first_directory_is_not_started_empty() {
     let cases: [(Option<&[u8]>, &str, &str); 7] = [
         (None, "log.dir=new", "milena-data"),
         (None, "KAFKA_NODE_ID=4", "milena-data"),
@@ -123,10 +126,11 @@ fn an_upgrade_keeps_the_existing_directory() {
         (Some(b"\xef\xbb\xbflog.dirs=new\n#\xe9"), "", "/tmp/kafka-logs"),
     ];
     for (file, words, existing) in cases {
-        let (config, notices) = load(file, words, &[existing, "meta"]);
+        let refusal = try_load(file, words, &[existing, "meta"]).unwrap_err().to_string();
+        assert!(refusal.contains(&format!("{existing} holds the data of node 1")), "{words}: {refusal}");
+        let remedy = refusal.split('`').find(|part| part.starts_with("--override")).unwrap().replace("--override", "");
+        let (config, _) = load(file, &format!("{words} {remedy}"), &[existing, "meta"]);
         assert_eq!(identity(&config), (1, existing), "{words}");
-        assert_ne!(config.metadata_log_dir, Path::new("new"));
-        assert!(matches!(&notices[..], [notice] if notice.starts_with(&format!("{existing} already holds"))), "{words}: {notices:?}");
     }
 }
 

@@ -136,8 +136,7 @@ fn internal_value(family: &Family, key: &[u8], bytes: &[u8]) -> Result<String, S
 
 fn uuid(bytes: &[u8]) -> Result<String, String> {
     let bytes = bytes.try_into().map_err(|_| format!("expected a UUID of 16 bytes, found {} bytes", bytes.len()))?;
-    let hex = format!("{:032x}", u128::from_be_bytes(bytes));
-    Ok([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-"))
+    Ok(uuid::Uuid::from_bytes(bytes).to_string())
 }
 
 #[cfg(test)]

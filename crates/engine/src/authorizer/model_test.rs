@@ -1,6 +1,5 @@
 //! Compares the authorizer with a model that scans every ACL and knows each host's clients from a table.
 
-use milena_config::acl::SUBNET_FEATURE;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 
@@ -25,7 +24,6 @@ const HOSTS: [(&str, &[&str]); 9] = [
 struct Client {
     address: &'static str,
     groups: Vec<&'static str>,
-    has_subnets: bool,
     allow_if_no_acl: bool,
 }
 
@@ -47,7 +45,7 @@ fn model(acls: &[Acl], client: &Client, operation: AclOperation, topic: &str) ->
     let is_of_client = |acl: &&Acl| {
         let is_member = client.groups.iter().any(|group| acl.principal == format!("Group:{group}"));
         let is_there = HOSTS.iter().any(|(host, clients)| *host == acl.host && clients.contains(&client.address));
-        (is_member || ["User:a", "User:*"].contains(&&*acl.principal)) && is_there && (client.has_subnets || !acl.host.contains('/'))
+        (is_member || ["User:a", "User:*"].contains(&&*acl.principal)) && is_there
     };
     let names = |acl: &Acl| acl.operation == AclOperation::All || acl.operation == operation;
     let own = |permission| acls.iter().filter(is_of_topic).filter(is_of_client).filter(move |acl| acl.permission == permission);
@@ -64,13 +62,11 @@ proptest! {
         acls in prop::collection::vec(any_acl(), 0..12),
         address in select(&CLIENTS[..]),
         groups in subsequence(vec!["a", "b"], 0..=2),
-        has_subnets: bool,
         allow_if_no_acl: bool,
     ) {
-        let client = Client { address, groups, has_subnets, allow_if_no_acl };
+        let client = Client { address, groups, allow_if_no_acl };
         let mut image = Image::default();
         acls.iter().enumerate().for_each(|(nth, acl)| image.apply(&Record::Acl { id: id(nth), acl: Some(acl.clone()) }));
-        image.apply(&Record::FeatureLevel { name: SUBNET_FEATURE.to_owned(), level: has_subnets.into() });
         let mut config = AuthorizerConfig::default();
         config.allow_if_no_acl = allow_if_no_acl;
         let groups: Vec<String> = client.groups.iter().map(|group| (*group).to_owned()).collect();

@@ -25,9 +25,9 @@ impl Permit {
 /// The answer of one other replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answer {
-    /// Its options and its clock. A release that does not report them counts as having the asker's, so that retention continues
-    /// during an upgrade.
-    pub policy: Option<(RetentionOptions, Timestamp)>,
+    pub options: RetentionOptions,
+    /// Its clock.
+    pub now: Timestamp,
     /// It has no record below this offset that it, or the asker, considers recent.
     pub expired_to: Offset,
     /// The record at `expired_to` is too recent for the asker too.
@@ -35,11 +35,8 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Stands for a release that does not know the question.
-    pub const UNCHECKED: Self = Self { policy: None, expired_to: Offset(i64::MAX), has_young_record: false };
-
     fn limits(&self) -> RetentionLimits {
-        self.policy.map_or(RetentionLimits::KEEP_NOTHING, |(options, now)| options.at(now))
+        self.options.at(self.now)
     }
 }
 
@@ -89,9 +86,7 @@ pub fn wait(options: RetentionOptions, now: Timestamp, answers: &[Answer], lacks
     if answers.is_empty() {
         return Some(Wait::NoReplica);
     }
-    let everyone = |holds: &dyn Fn(RetentionOptions, Timestamp) -> bool| {
-        answers.iter().all(|answer| answer.policy.is_some_and(|(theirs, their_time)| holds(theirs, their_time)))
-    };
+    let everyone = |holds: &dyn Fn(RetentionOptions, Timestamp) -> bool| answers.iter().all(|answer| holds(answer.options, answer.now));
     let keeps_more = |theirs: RetentionOptions| options.at(now).and(theirs.at(now)) != options.at(now);
     let is_behind = |their_time| SecondClock::Shows(their_time).retention_time(now, true) != Some(now);
     if everyone(&|theirs, _| keeps_more(theirs)) {
@@ -113,8 +108,12 @@ mod tests {
     const OWN: RetentionOptions = RetentionOptions { ms: Some(1000), bytes: Some(50) };
 
     fn answer(ms: Option<i64>, bytes: Option<u64>, behind_ms: i64, expired_to: i64) -> Answer {
-        let policy = Some((RetentionOptions { ms, bytes }, Timestamp(NOW.get() - behind_ms)));
-        Answer { policy, expired_to: Offset(expired_to), has_young_record: false }
+        Answer {
+            options: RetentionOptions { ms, bytes },
+            now: Timestamp(NOW.get() - behind_ms),
+            expired_to: Offset(expired_to),
+            has_young_record: false,
+        }
     }
 
     #[test]
@@ -133,7 +132,6 @@ mod tests {
             ("one of two agrees", vec![for_ever, same], false, (Some(1000), Some(50), 7)),
             ("shorter", vec![answer(Some(1), Some(1), 0, 7)], false, (Some(1000), Some(50), 7)),
             ("its clock is behind", vec![answer(Some(1000), None, 500, 7)], false, (Some(1500), None, 7)),
-            ("an earlier release", vec![Answer::UNCHECKED], false, (Some(1000), Some(50), i64::MAX)),
         ];
         for (name, answers, is_disk_full, (ms, bytes, aged_to)) in cases {
             let found = permit(&answers, is_disk_full);

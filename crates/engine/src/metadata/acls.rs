@@ -17,7 +17,6 @@ use milena_protocol::records::cluster_metadata::access_control_entry_record::Acc
 
 pub use self::filter::AclFilter;
 pub use self::index::Acls;
-pub use self::subnets::SubnetObstacle;
 use crate::metadata::configs::MAX_TEXT;
 use crate::metadata::{EntryError, Metadata, Record, Reply};
 
@@ -164,7 +163,7 @@ impl Metadata {
         });
         let reply = Reply::CreateAcls(results.collect());
         let records: Vec<Record> = new.into_iter().map(|(acl, id)| Record::Acl { id, acl: Some(acl) }).collect();
-        (self.open_subnet_gate(&records).into_iter().chain(records).collect(), reply)
+        (self.image.subnet_level_for(&records).into_iter().chain(records).collect(), reply)
     }
 
     /// One result per filter, in the order asked. An ACL that several filters match is listed for each, and counts as often.

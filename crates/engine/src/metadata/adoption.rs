@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use milena_config::releases;
 use milena_protocol::batch::ControlType;
 use milena_protocol::records::cluster_metadata::ClusterMetadataRecord as Wire;
 use milena_protocol::records::control::leader_change_message::LeaderChangeMessage;
@@ -28,7 +29,7 @@ use super::features::{METADATA_LOWEST, METADATA_VERSION, SUPPORTED};
 use super::topics::{TopicNameError, check_topic_name};
 use super::{
     BrokerRegistration, ConfigKind, ConfigResource, DirectoryId, EntryError, Image, Partition, PartitionRegistration, Record,
-    RecoveryState, Topic, releases,
+    RecoveryState, Topic,
 };
 use crate::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId, Timestamp, TopicId};
 

@@ -55,8 +55,8 @@ pub enum AuditStep {
 
 /// Why the outbox took nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum AuditError {
+    /// Only a controller of the previous release returns it.
     #[error("{0}")]
     Gate(String),
     #[error("too many events are waiting for the topic {AUDIT_TOPIC}; restore its replicas, see `milena cluster status`")]
@@ -194,11 +194,8 @@ fn publish(token: [u8; 16], events: Vec<String>, next: &mut u64) -> Vec<Record> 
 impl Metadata {
     pub(super) fn change_outbox(&mut self, now: Now, request: AuditRequest) -> (Vec<Record>, Reply) {
         let (token, factor, is_trim) = (request.token, request.replication_factor, matches!(request.step, AuditStep::Trim { .. }));
-        let level = if is_trim { Ok(None) } else { self.open_gate(&self.image, AUDIT) };
-        let changes = level.map_err(|error| AuditError::Gate(error.to_string())).and_then(|level| {
-            let changes = self.outbox_changes(now.wall, request)?;
-            Ok(level.into_iter().chain(changes).collect::<Vec<_>>())
-        });
+        let level = self.image.level_record(AUDIT).filter(|_| !is_trim);
+        let changes = self.outbox_changes(now.wall, request).map(|changes| level.into_iter().chain(changes).collect::<Vec<_>>());
         match changes {
             Ok(mut records) => {
                 if !records.is_empty() || self.image.outbox().ready_count() > 0 {
@@ -298,11 +295,7 @@ impl Metadata {
     }
 }
 
-impl Image {
-    pub(super) fn may_open_audit(&self, request: &AuditRequest) -> bool {
-        !matches!(request.step, AuditStep::Trim { .. }) && self.feature_level(AUDIT.feature) == 0
-    }
-}
+impl Image {}
 
 #[cfg(test)]
 mod tests;

@@ -309,7 +309,7 @@ impl Metadata {
             }
         }
         let work_queues = self.open_group_gate(&self.image, &Overrides::new(), &options).map_err(|error| error.to_string())?;
-        Ok(work_queues.into_iter().chain(self.open_subnet_gate(records)).collect())
+        Ok(work_queues.into_iter().chain(self.image.subnet_level_for(records)).collect())
     }
 
     /// The new cluster keeps its own users, because its nodes log in as them. An old password must not return under another mechanism.

@@ -108,8 +108,7 @@ impl Metadata {
         if is_duplicate && !self.sessions.is_local(id) {
             return Err(RegisterBrokerError::Duplicate { id });
         }
-        let lacking = self.image.gates_in_use().filter(|gate| !gate.is_among(&ask.features));
-        for (name, level) in self.image.features().chain(lacking.map(|gate| (gate.feature, gate.level))) {
+        for (name, level) in self.image.features() {
             if let Some((lowest, highest)) = features::range_without(&ask.features, name, level) {
                 return Err(RegisterBrokerError::UnsupportedFeature { id, name: name.to_owned(), level, lowest, highest });
             }

@@ -103,17 +103,6 @@ pub enum ConfigChange {
     Replace(Vec<(String, String)>),
 }
 
-impl ConfigChange {
-    /// The options that it names.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        let (each, replace) = match self {
-            Self::Each(changes) => (changes.as_slice(), &[][..]),
-            Self::Replace(options) => (&[][..], options.as_slice()),
-        };
-        each.iter().map(|(name, _)| name.as_str()).chain(replace.iter().map(|(name, _)| name.as_str()))
-    }
-}
-
 /// Why a resource's settings stay as they were.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum AlterConfigsError {
@@ -178,7 +167,8 @@ impl Metadata {
         (self.with_partition_changes(records), Reply::AlterConfigs(results))
     }
 
-    /// Deletes [`LEAVE_ISR`] if `made` ends a broker's maintenance, because the tools of earlier releases know only [`MAINTENANCE`].
+    /// Deletes [`LEAVE_ISR`] if `made` ends a broker's maintenance, so that a tool that knows only [`MAINTENANCE`] leaves no broker
+    /// out of the ISRs.
     fn end_of_leaving(&self, resource: &ConfigResource, made: &[Record]) -> Option<Record> {
         let id = BrokerId(resource.name.parse().ok().filter(|_| resource.kind == ConfigKind::Broker)?);
         let change_of = |option: &str| {

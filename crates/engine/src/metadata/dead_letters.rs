@@ -28,7 +28,7 @@ impl Metadata {
             configs: vec![ConfigSetting { name: DEAD_LETTER_GROUP_ENABLE.row.name.to_owned(), value: Some("true".to_owned()) }],
         };
         let settings = self.cluster_settings();
-        let topic = self.with_default_durability(&self.image, topic, &settings);
+        let topic = Self::with_default_durability(topic, &settings);
         match self.create_topic(&self.image, &topic, &settings, u64::from(ask.topic_id[0]), MAX_PARTITIONS) {
             Ok((_, records)) => (records, Reply::CreateDeadLetterTopic(Ok(()))),
             Err(error) => (Vec::new(), Reply::CreateDeadLetterTopic(Err(error.to_string()))),

@@ -3,7 +3,9 @@
 //! A level is listed as supported only when everything that it promises is served: a client that finds `transaction.version` 2
 //! in force sends requests which a level 0 broker must refuse.
 
-use crate::metadata::{BrokerFeature, Image, Metadata, Record, Reply, releases};
+use milena_config::releases;
+
+use crate::metadata::{BrokerFeature, Image, Metadata, Record, Reply};
 use crate::types::BrokerId;
 
 /// Name of the feature whose level says which metadata records may be written.

@@ -1,57 +1,54 @@
-//! Keeps releases that lack a feature out of a cluster that uses it.
+//! Keeps a release that lacks a feature out of a cluster that uses it.
 //!
-//! Each such feature is a row of [`GATES`], and gets the same three protections:
-//! - The controller refuses its first use until every broker and every voter is known to have it.
+//! Each such feature is a row of [`GATES`], whose level is finalized at its first use. It gets these protections:
+//! - If the previous release lacks it, the controller refuses its first use until every broker and every voter is known to have it.
 //! - While it is in use, the controller refuses a broker or a new voter without it.
-//! - Each node lists it in `meta.properties`, in a form that earlier releases refuse (`broker/startup/barrier`). This covers the nodes
-//!   that no controller checks: a single node, and the active controller itself.
+//! - Each node lists it in `meta.properties`, and a release refuses a list with a feature that it lacks (`broker/startup/barrier`). This
+//!   covers the nodes that no controller checks: a single node, and the active controller itself.
 
 use std::collections::BTreeMap;
 
-use milena_config::acl::{SUBNET_FEATURE, is_subnet};
+use milena_config::acl::SUBNET_FEATURE;
 use milena_config::group_config::is_work_queue;
-use milena_config::topic_config::{self, Overrides, is_majority};
-use milena_config::{group, tiering, topic};
+use milena_config::topic_config::{Overrides, is_majority};
+use milena_config::{tiering, topic};
 
 use crate::metadata::features::{SUPPORTED, range_without};
-use crate::metadata::links::{LINK_FEATURE, LinkChange, LinkStep, is_copied_option};
-use crate::metadata::{BrokerFeature, ConfigKind, Image, Metadata, Record, Request, protection};
+use crate::metadata::links::LINK_FEATURE;
+use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, protection};
 use crate::tier::TIER_FEATURE;
 use crate::types::BrokerId;
 
-/// A feature that earlier releases lack and would mishandle.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
+/// A feature that a release without it would mishandle.
+#[derive(Debug, Clone, Copy)]
 pub struct Gate {
     pub feature: &'static str,
     pub level: i16,
     /// Its name in messages.
     pub title: &'static str,
-    /// The first release that has it.
-    pub since: &'static str,
+    /// Set only while the previous release lacks the feature. It says whether a request may be the first use.
+    first_use: Option<fn(&Request) -> bool>,
 }
 
-/// The earlier releases to which a node may return, the oldest first.
-pub const EARLIER_RELEASES: &[&str] = &["0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"];
+/// A feature that the previous release has too.
+const fn established(feature: &'static str, level: i16, title: &'static str) -> Gate {
+    Gate { feature, level, title, first_use: None }
+}
 
-pub(super) const LINKS: Gate = Gate { feature: LINK_FEATURE, level: 1, title: "cluster links", since: "0.3.0" };
-pub(super) const LINK_EXCLUSIONS: Gate = Gate { feature: LINK_FEATURE, level: 2, title: "link exclusions", since: "0.4.0" };
-pub(super) const LINK_REPORTS: Gate = Gate { feature: LINK_FEATURE, level: 3, title: "link reports", since: "0.10.0" };
-pub(super) const TIERING: Gate = Gate { feature: TIER_FEATURE, level: 1, title: "tiered storage", since: "0.3.0" };
-pub(super) const OWNER_EPOCHS: Gate = Gate { feature: TIER_FEATURE, level: 2, title: "owner epochs", since: "0.4.0" };
-const PROTECTION: Gate = Gate { feature: "milena.protection.version", level: 1, title: "topic protection", since: "0.4.0" };
-pub(super) const UNDELETE: Gate = Gate { feature: "milena.undelete.version", level: 1, title: "undelete", since: "0.4.0" };
-pub(super) const AUDIT: Gate = Gate { feature: "milena.audit.version", level: 1, title: "the audit log", since: "0.4.0" };
-pub(super) const WORK_QUEUES: Gate = Gate { feature: "milena.queue.version", level: 1, title: "work queues", since: "0.10.0" };
-/// An earlier release would run such a topic as `page-cache`.
-pub(super) const MAJORITY: Gate = Gate { feature: "milena.majority.version", level: 1, title: "durability=majority", since: "0.11.0" };
-/// An earlier release stores a subnet and ignores it, even in a Deny.
-pub(super) const SUBNETS: Gate = Gate { feature: SUBNET_FEATURE, level: 1, title: "subnets in ACLs", since: "0.10.0" };
-/// Release 0.3.0 validates but does not advertise this level, so finalizing it would keep that release out for no reason. The gate
-/// is therefore in use while a topic enables validation, and a node that advertises tiered storage passes it.
-const VALIDATION: Gate = Gate { feature: "milena.validation.version", level: 1, title: "schema validation", since: "0.3.0" };
+pub(super) const LINKS: Gate = established(LINK_FEATURE, 1, "cluster links");
+pub(super) const LINK_EXCLUSIONS: Gate = established(LINK_FEATURE, 2, "link exclusions");
+pub(super) const LINK_REPORTS: Gate = established(LINK_FEATURE, 3, "link reports");
+pub(super) const TIERING: Gate = established(TIER_FEATURE, 1, "tiered storage");
+pub(super) const OWNER_EPOCHS: Gate = established(TIER_FEATURE, 2, "owner epochs");
+const PROTECTION: Gate = established("milena.protection.version", 1, "topic protection");
+pub(super) const UNDELETE: Gate = established("milena.undelete.version", 1, "undelete");
+pub(super) const AUDIT: Gate = established("milena.audit.version", 1, "the audit log");
+const WORK_QUEUES: Gate = established("milena.queue.version", 1, "work queues");
+pub(super) const MAJORITY: Gate = established("milena.majority.version", 1, "durability=majority");
+pub(super) const SUBNETS: Gate = established(SUBNET_FEATURE, 1, "subnets in ACLs");
+const VALIDATION: Gate = established("milena.validation.version", 1, "schema validation");
 
-/// Every gated feature. `tests/system/cluster/scenarios/releases.py` starts the earlier releases against each row.
+/// Every gated feature.
 pub const GATES: &[Gate] =
     &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS, MAJORITY];
 
@@ -60,7 +57,6 @@ pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
 
 /// Why a feature cannot be used yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum GateError {
     #[error("broker {id} runs a release without {title}; upgrade it first, or unregister it if it is gone")]
     OldBroker { id: BrokerId, title: &'static str },
@@ -74,29 +70,15 @@ pub enum GateError {
 }
 
 impl Gate {
-    /// Whether `release`, which is one of [`EARLIER_RELEASES`], has this feature.
-    pub fn is_in(&self, release: &str) -> bool {
-        EARLIER_RELEASES.iter().skip_while(|earlier| **earlier != self.since).any(|earlier| *earlier == release)
-    }
-
     /// Whether a node that advertises `features` has this one. An empty list is not checked, as at registration.
     pub fn is_among(&self, features: &[BrokerFeature]) -> bool {
-        let advertised = if *self == VALIDATION { &TIERING } else { self };
-        range_without(features, advertised.feature, advertised.level).is_none()
+        range_without(features, self.feature, self.level).is_none()
     }
 
-    /// See [`Metadata::open_gate`].
-    pub(super) fn open<'a>(
-        self,
-        image: &Image,
-        voters: impl Iterator<Item = (&'a BrokerId, &'a Option<Vec<BrokerFeature>>)>,
-    ) -> Result<Option<Record>, GateError> {
+    fn check_nodes(&self, image: &Image, voters: &VoterFeatures) -> Result<(), GateError> {
         let title = self.title;
         if let Some(old) = image.brokers().find(|broker| !self.is_among(&broker.features)) {
             return Err(GateError::OldBroker { id: old.id, title });
-        }
-        if image.uses(self) {
-            return Ok(None);
         }
         for (&id, features) in voters {
             match features {
@@ -105,7 +87,7 @@ impl Gate {
                 Some(_) => {}
             }
         }
-        Ok((self != VALIDATION).then(|| Record::FeatureLevel { name: self.feature.to_owned(), level: self.level }))
+        Ok(())
     }
 }
 
@@ -119,17 +101,6 @@ pub fn advertised_features() -> Vec<BrokerFeature> {
     }
     let of_kafka = SUPPORTED.iter().map(|it| feature(it.name, it.lowest, it.highest));
     of_kafka.chain(highest_levels.into_iter().map(|(name, highest)| feature(name, 0, highest))).collect()
-}
-
-/// What an earlier release has, for a voter that does not report its features. `release` is as in [`Gate::is_in`].
-pub fn features_of_release(release: Option<&str>) -> Vec<BrokerFeature> {
-    let mut features = advertised_features();
-    for feature in features.iter_mut().filter(|feature| GATES.iter().any(|gate| gate.feature == feature.name)) {
-        let gates = GATES.iter().filter(|gate| gate.feature == feature.name);
-        let present = gates.filter(|gate| release.is_some_and(|release| gate.is_in(release)));
-        feature.highest = present.map(|gate| gate.level).max().unwrap_or(0);
-    }
-    features
 }
 
 fn validates(options: &Overrides) -> bool {
@@ -156,46 +127,18 @@ impl Image {
     }
 
     pub(super) fn uses(&self, gate: Gate) -> bool {
-        if gate == VALIDATION {
-            self.all_configs().any(|(resource, options)| resource.kind == ConfigKind::Topic && validates(options))
-        } else {
-            self.feature_level(gate.feature) >= gate.level
-        }
+        self.feature_level(gate.feature) >= gate.level
     }
 
-    /// Whether `request` may be the first use of a gated feature. If so, call [`Metadata::report_voters`] before deciding it.
+    /// Whether `request` may be the first use of a new feature. If so, call [`Metadata::report_voters`] before deciding it.
     pub fn may_open_gate(&self, request: &Request) -> bool {
-        let opens = |name: &str| {
-            let enabling = if name == topic::DURABILITY.row.name { topic_config::MAJORITY } else { "true" };
-            let options = Overrides::from([(name.to_owned(), enabling.to_owned())]);
-            let is_of_work_queue = name == group::SHARE_WORK_QUEUE_ENABLE.row.name;
-            gates_of(&options).chain(is_of_work_queue.then_some(WORK_QUEUES)).any(|gate| !self.uses(gate))
-        };
-        match request {
-            Request::CreateTopics(ask) => ask.topics.iter().flat_map(|topic| &topic.configs).any(|setting| opens(&setting.name)),
-            Request::AlterConfigs(ask) => ask.resources.iter().any(|(_, change)| change.names().any(opens)),
-            Request::Link(LinkChange { step: LinkStep::Create { .. }, .. }) => !self.uses(LINKS),
-            Request::Link(LinkChange { step: LinkStep::CreateExcluding { .. } | LinkStep::Select { .. } | LinkStep::Split(_), .. }) => {
-                !self.uses(LINK_EXCLUSIONS)
-            }
-            Request::Link(LinkChange { step: LinkStep::NoteStops(_) | LinkStep::BeginFailover(_), .. }) => !self.uses(LINK_REPORTS),
-            Request::Link(LinkChange { step: LinkStep::CopyTopics(topics), .. }) => {
-                let mut options = topics.iter().flat_map(|topic| topic.options.iter().flatten());
-                options.any(|option| option.value == "true" && is_copied_option(&option.name) && opens(&option.name))
-            }
-            Request::Link(LinkChange { step: LinkStep::CopyAccess(access), .. }) => {
-                self.may_open_subnets(access.acls.iter().flatten().map(|acl| &acl.host))
-            }
-            Request::CreateAcls(acls) => self.may_open_subnets(acls.iter().map(|(_, acl)| &acl.host)),
-            Request::RestoreBackup(_) => GATES.iter().any(|gate| !self.uses(*gate)),
-            Request::Store(_) => !self.uses(OWNER_EPOCHS),
-            Request::Audit(request) => self.may_open_audit(request),
-            _ => false,
-        }
+        GATES.iter().any(|gate| gate.first_use.is_some_and(|is_use| !self.uses(*gate) && is_use(request)))
     }
 
-    fn may_open_subnets<'a>(&self, mut hosts: impl Iterator<Item = &'a String>) -> bool {
-        !self.uses(SUBNETS) && hosts.any(|host| is_subnet(host)) && self.subnet_obstacle().is_none()
+    /// The record that finalizes the level of a feature which the previous release has, if that is due.
+    pub(super) fn level_record(&self, gate: Gate) -> Option<Record> {
+        assert!(gate.first_use.is_none(), "a new feature needs the checks of `Metadata::open_gate`");
+        (!self.uses(gate)).then(|| Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level })
     }
 }
 
@@ -206,8 +149,14 @@ impl Metadata {
     }
 
     /// Checks that every node has the feature, and returns the record that finalizes its level if that is due.
-    pub(super) fn open_gate(&self, image: &Image, gate: Gate) -> Result<Option<Record>, GateError> {
-        gate.open(image, self.voters.iter())
+    fn open_gate(&self, image: &Image, gate: Gate) -> Result<Option<Record>, GateError> {
+        if image.uses(gate) {
+            return Ok(None);
+        }
+        if gate.first_use.is_some() {
+            gate.check_nodes(image, &self.voters)?;
+        }
+        Ok(Some(Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level }))
     }
 
     /// Opens the gate that a group needs with the options `new` and did not need with `old`.
@@ -218,7 +167,7 @@ impl Metadata {
     /// Opens the gates that a topic needs with the options `new` and did not need with `old`.
     pub(super) fn open_topic_gates(&self, image: &Image, old: &Overrides, new: &Overrides) -> Result<Vec<Record>, GateError> {
         let mut records = Vec::new();
-        for gate in gates_of(new).filter(|gate| gates_of(old).all(|earlier| earlier != *gate)) {
+        for gate in gates_of(new).filter(|gate| gates_of(old).all(|earlier| earlier.feature != gate.feature)) {
             records.extend(self.open_gate(image, gate)?);
         }
         Ok(records)
@@ -234,7 +183,7 @@ mod tests {
 
     use super::*;
     use crate::metadata::brokers::tests::{start, step, with_brokers};
-    use crate::metadata::links::{LinkConnection, LinkSpec, SourceTopic};
+    use crate::metadata::links::{LinkChange, LinkConnection, LinkSpec, LinkStep, SourceTopic};
     use crate::metadata::topics::tests::{create, make, topic};
     use crate::metadata::{AlterConfigs, ConfigChange, ConfigResource, RegisterBroker, RegisterBrokerError, Reply, StoreChange};
     use crate::metadata::{AuditRequest, AuditStep, ConfigSetting, CreateTopic, DeleteTopics, TopicRef, acl_tests};
@@ -251,57 +200,55 @@ mod tests {
             let change = ConfigChange::Replace(vec![(name.to_owned(), "true".to_owned())]);
             Request::AlterConfigs(AlterConfigs { resources: vec![(ConfigResource::topic("t"), change)], validate_only: false })
         };
-        let request = match gate {
-            LINKS => {
+        let request = match gate.title {
+            "cluster links" => {
                 let step = LinkStep::Create { spec: Box::default(), connection: LinkConnection(String::new()) };
                 Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
             }
-            LINK_EXCLUSIONS => {
+            "link exclusions" => {
                 let spec = LinkSpec { exclude: "canary".to_owned(), ..LinkSpec::default() };
-                let step = LinkStep::CreateExcluding { spec: Box::new(spec), connection: LinkConnection(String::new()) };
+                let step = LinkStep::Create { spec: Box::new(spec), connection: LinkConnection(String::new()) };
                 Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
             }
-            LINK_REPORTS => {
+            "link reports" => {
                 let change = |step| Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step });
                 let topic = SourceTopic { name: "a".to_owned(), leader_epochs: vec![0], options: Some(Vec::new()), ..Default::default() };
                 step(&mut metadata, change(LinkStep::Create { spec: Box::default(), connection: LinkConnection(String::new()) }));
                 step(&mut metadata, change(LinkStep::CopyTopics(vec![topic])));
                 change(LinkStep::NoteStops([("a".to_owned(), "deleted".to_owned())].into()))
             }
-            WORK_QUEUES => {
+            "work queues" => {
                 let change = ConfigChange::Replace(vec![("share.work.queue.enable".to_owned(), "true".to_owned())]);
                 Request::AlterConfigs(AlterConfigs { resources: vec![(ConfigResource::group("g"), change)], validate_only: false })
             }
-            SUBNETS => Request::CreateAcls(vec![(acl_tests::id(1), acl_tests::acl("DENY User:* ALL TOPIC t 10.0.0.0/8"))]),
-            TIERING => set("remote.storage.enable"),
-            OWNER_EPOCHS => Request::Store(StoreChange::Prepare { token: 1 }),
-            VALIDATION => set("milena.value.payload.validation"),
-            PROTECTION => set("milena.protection.enable"),
-            UNDELETE => Request::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] }),
-            AUDIT => Request::Audit(AuditRequest {
+            "subnets in ACLs" => Request::CreateAcls(vec![(acl_tests::id(1), acl_tests::acl("DENY User:* ALL TOPIC t 10.0.0.0/8"))]),
+            "tiered storage" => set("remote.storage.enable"),
+            "owner epochs" => Request::Store(StoreChange::Prepare { token: 1 }),
+            "schema validation" => set("milena.value.payload.validation"),
+            "topic protection" => set("milena.protection.enable"),
+            "undelete" => Request::DeleteTopics(DeleteTopics { topics: vec![TopicRef::Name("t".to_owned())] }),
+            "the audit log" => Request::Audit(AuditRequest {
                 token: [9; 16],
                 replication_factor: 1,
                 step: AuditStep::Report { events: vec!["{}".to_owned()] },
             }),
-            MAJORITY => {
+            "durability=majority" => {
                 let configs = vec![ConfigSetting { name: "durability".to_owned(), value: Some("majority".to_owned()) }];
                 create(vec![CreateTopic { configs, ..topic("m", TopicId([9; 16])) }])
             }
-            other => panic!("add the first use of {other:?}"),
+            other => panic!("add the first use of {other}"),
         };
         (metadata, request)
     }
 
-    fn may_open(metadata: &Metadata, request: &Request) -> bool {
-        metadata.image().may_open_gate(request) || metadata.image().may_open_undelete(request, &metadata.options.settings)
+    fn features_without(gate: Gate) -> Vec<BrokerFeature> {
+        let mut features = advertised_features();
+        features.iter_mut().filter(|it| it.name == gate.feature).for_each(|it| it.highest = gate.level - 1);
+        features
     }
 
-    fn old_broker(id: i32, release: Option<&str>) -> Request {
-        Request::RegisterBroker(RegisterBroker { features: features_of_release(release), ..start(id, 9) })
-    }
-
-    fn minor(release: &str) -> u32 {
-        release.split('.').nth(1).unwrap().parse().unwrap()
+    fn broker_without(gate: Gate) -> Request {
+        Request::RegisterBroker(RegisterBroker { features: features_without(gate), ..start(2, 9) })
     }
 
     fn refusal(metadata: &mut Metadata, request: Request) -> Option<String> {
@@ -318,45 +265,42 @@ mod tests {
     }
 
     #[test]
-    fn a_first_use_names_the_node_that_lacks_the_feature() {
-        // A subnet is stored without effect instead.
-        for gate in GATES.iter().copied().filter(|gate| *gate != SUBNETS) {
+    fn a_feature_of_the_previous_release_does_not_wait_for_a_voter() {
+        for gate in GATES.iter().copied().filter(|gate| gate.first_use.is_none()) {
             let (mut metadata, request) = before_first_use(gate);
-            assert!(may_open(&metadata, &request), "{gate:?}");
-            for (voter, words) in
-                [(None, "controller 7 does not respond"), (Some(features_of_release(None)), "controller 7 runs a release")]
-            {
-                metadata.report_voters([(BrokerId(7), voter)].into());
-                let message = refusal(&mut metadata, request.clone()).unwrap_or_default();
-                assert!(message.contains(words) && message.contains(gate.title), "{gate:?}: {message}");
-            }
-            metadata.report_voters([(BrokerId(7), Some(advertised_features()))].into());
-            let mut mixed = metadata.clone();
-            let used_before = mixed.image().gates_in_use().count();
-            step(&mut mixed, old_broker(2, EARLIER_RELEASES.iter().copied().rfind(|release| !gate.is_in(release))));
-            let message = refusal(&mut mixed, request.clone()).unwrap_or_default();
-            assert!(message.contains("broker 2 runs a release") && message.contains(gate.title), "{gate:?}: {message}");
-            assert_eq!(mixed.image().gates_in_use().count(), used_before);
-
-            assert_eq!(refusal(&mut metadata, request.clone()), None, "{gate:?}");
-            assert!(metadata.image().gates_in_use().any(|used| used == gate));
-            assert!(!may_open(&metadata, &request));
+            assert!(!metadata.image().may_open_gate(&request), "{gate:?}");
+            metadata.report_voters([(BrokerId(7), None)].into());
+            assert_eq!(refusal(&mut metadata, request), None, "{gate:?}");
+            assert!(metadata.image().uses(gate), "{gate:?}");
         }
     }
 
     #[test]
-    fn a_feature_in_use_keeps_out_the_releases_without_it() {
-        for gate in GATES.iter().copied() {
-            let releases = EARLIER_RELEASES.iter().map(|release| (Some(*release), false));
-            for (release, is_local) in releases.chain([(None, false), (None, true)]) {
-                let (mut metadata, request) = before_first_use(gate);
-                assert_eq!(refusal(&mut metadata, request), None);
-                metadata.on_activate(Now::default(), is_local.then_some(BrokerId(2)));
-                let Reply::RegisterBroker(result) = step(&mut metadata, old_broker(2, release)).replies.remove(0).1 else { panic!() };
-                let has_it = release.is_some_and(|release| minor(release) >= minor(gate.since));
-                let is_refused = matches!(result, Err(RegisterBrokerError::UnsupportedFeature { .. }));
-                assert_eq!((result.is_ok(), is_refused), (has_it, !has_it), "{gate:?} {release:?} {is_local}: {result:?}");
-            }
+    fn the_first_use_of_a_new_feature_names_the_node_that_lacks_it() {
+        let gate = Gate { first_use: Some(|_| true), ..MAJORITY };
+        let title = gate.title;
+        let mut metadata = with_brokers(&[1]);
+        let id = BrokerId(7);
+        for (voter, error) in
+            [(None, GateError::SilentVoter { id, title }), (Some(features_without(gate)), GateError::OldVoter { id, title })]
+        {
+            metadata.report_voters([(id, voter)].into());
+            assert_eq!(metadata.open_gate(metadata.image(), gate), Err(error));
+        }
+        metadata.report_voters([(id, Some(advertised_features()))].into());
+        assert_eq!(metadata.open_gate(metadata.image(), gate), Ok(metadata.image().level_record(MAJORITY)));
+        step(&mut metadata, broker_without(gate));
+        assert_eq!(metadata.open_gate(metadata.image(), gate), Err(GateError::OldBroker { id: BrokerId(2), title }));
+    }
+
+    #[test]
+    fn a_feature_in_use_keeps_out_a_release_without_it() {
+        for (gate, is_local) in GATES.iter().flat_map(|gate| [(*gate, false), (*gate, true)]) {
+            let (mut metadata, request) = before_first_use(gate);
+            assert_eq!(refusal(&mut metadata, request), None);
+            metadata.on_activate(Now::default(), is_local.then_some(BrokerId(2)));
+            let Reply::RegisterBroker(result) = step(&mut metadata, broker_without(gate)).replies.remove(0).1 else { panic!() };
+            assert!(matches!(result, Err(RegisterBrokerError::UnsupportedFeature { .. })), "{gate:?} {is_local}: {result:?}");
         }
     }
 }

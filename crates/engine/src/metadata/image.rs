@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_config::dynamic::{LEAVE_ISR, MAINTENANCE};
+use milena_config::topic_config::collision_key;
 use rpds::{QueueSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::metadata::audit::Outbox;
-use crate::metadata::gates::SUBNETS;
 use crate::metadata::labels::{FormerName, Labels, TopicLabel};
 use crate::metadata::record::{
     BrokerChange, BrokerRegistration, DirectoryId, OwnRecord, PartitionChange, PartitionRegistration, Record, RecoveryState,
@@ -188,7 +188,7 @@ impl Image {
 
     /// The name of a topic that differs from `name` in `.` and `_` only, or not at all (M3).
     pub fn topic_like(&self, name: &str) -> Option<&str> {
-        let first = (likeness(name), Arc::from(""));
+        let first = (collision_key(name), Arc::from(""));
         self.topic_likes.range(&first..).next().filter(|(like, _)| *like == first.0).map(|(_, name)| name.as_ref())
     }
 
@@ -365,9 +365,6 @@ impl Image {
         } else {
             self.features.insert_mut(name.to_owned(), level);
         }
-        if name == SUBNETS.feature {
-            self.acls.enforce_subnets(level >= SUBNETS.level);
-        }
     }
 
     fn change_broker(&mut self, change: &BrokerChange) {
@@ -390,7 +387,7 @@ impl Image {
 
     fn put_topic(&mut self, topic: Topic) {
         self.topic_ids.insert_mut(Arc::clone(&topic.name), topic.id);
-        self.topic_likes.insert_mut((likeness(&topic.name), Arc::clone(&topic.name)));
+        self.topic_likes.insert_mut((collision_key(&topic.name), Arc::clone(&topic.name)));
         self.labels.add(&topic);
         self.topics.insert_mut(topic.id, Arc::new(topic));
     }
@@ -399,7 +396,7 @@ impl Image {
         let topic = Arc::clone(self.topics.get(&id)?);
         self.topics.remove_mut(&id);
         self.topic_ids.remove_mut(&topic.name);
-        self.topic_likes.remove_mut(&(likeness(&topic.name), Arc::clone(&topic.name)));
+        self.topic_likes.remove_mut(&(collision_key(&topic.name), Arc::clone(&topic.name)));
         self.labels.remove(&topic);
         Some(topic)
     }
@@ -515,11 +512,6 @@ impl Image {
             }
         }
     }
-}
-
-/// What is equal for names that differ in `.` and `_` only.
-fn likeness(name: &str) -> String {
-    name.replace('.', "_")
 }
 
 impl Partition {

@@ -139,16 +139,6 @@ pub fn held_offsets_name(id: TopicId) -> String {
 }
 
 impl Image {
-    #[deprecated(since = "0.5.0", note = "use `topic_by_id`")]
-    pub fn visible_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.topic_by_id(id)
-    }
-
-    #[deprecated(since = "0.5.0", note = "use `topics`")]
-    pub fn visible_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics()
-    }
-
     /// The held topics, in the order of their deletion.
     pub fn held_topics(&self) -> Vec<&Arc<Topic>> {
         let mut held: Vec<_> = self.labels().held.iter().filter_map(|id| self.topic_or_held(*id)).collect();

@@ -9,8 +9,7 @@ use milena_config::topic::DURABILITY;
 use milena_config::topic_config::{MAJORITY, Overrides, is_majority};
 
 use crate::metadata::features::ELR;
-use crate::metadata::links::{LinkChange, LinkStep};
-use crate::metadata::{AlterConfigsError, ConfigSetting, CreateTopic, Image, Metadata, Request, gates};
+use crate::metadata::{AlterConfigsError, ConfigSetting, CreateTopic, Image, Metadata};
 
 fn is_default(settings: &Settings) -> bool {
     settings.get(broker::DURABILITY) == MAJORITY
@@ -26,21 +25,13 @@ impl Image {
     pub fn commits_by_majority(&self, topic: &str, settings: &Settings) -> bool {
         self.is_majority(topic) && self.feature_level(ELR) > 0 && self.configured_min_isr(topic, settings) >= 2
     }
-
-    /// As [`Image::may_open_gate`], for a topic that takes `majority` from the default in `settings`.
-    pub fn may_open_majority(&self, request: &Request, settings: &Settings) -> bool {
-        let copies_topics = matches!(request, Request::Link(LinkChange { step: LinkStep::CopyTopics(_), .. }));
-        let creates_topics = copies_topics || matches!(request, Request::CreateTopics(_) | Request::CreateDeadLetterTopic(_));
-        creates_topics && is_default(settings) && !self.uses(gates::MAJORITY)
-    }
 }
 
 impl Metadata {
-    /// Adds the override if `majority` is the default. Until every node is known to have the feature, a new topic is `power-safe`, which
-    /// promises more. A refusal would stop the first group and every automatic creation.
-    pub(super) fn with_default_durability(&self, image: &Image, mut ask: CreateTopic, settings: &Settings) -> CreateTopic {
+    /// Adds the override if `majority` is the default.
+    pub(super) fn with_default_durability(mut ask: CreateTopic, settings: &Settings) -> CreateTopic {
         let is_given = ask.configs.iter().any(|setting| setting.name == DURABILITY.row.name);
-        if !is_given && is_default(settings) && self.open_gate(image, gates::MAJORITY).is_ok() {
+        if !is_given && is_default(settings) {
             ask.configs.push(ConfigSetting { name: DURABILITY.row.name.to_owned(), value: Some(MAJORITY.to_owned()) });
         }
         ask

@@ -44,6 +44,7 @@ pub mod links;
 mod majority;
 #[cfg(test)]
 mod majority_tests;
+mod migration;
 mod more_partitions;
 mod partitions;
 mod placement;
@@ -53,7 +54,8 @@ mod quotas;
 mod reassignments;
 mod record;
 mod recovery;
-pub mod releases;
+#[cfg(test)]
+mod release_tests;
 mod restore;
 mod scram;
 mod sessions;
@@ -80,7 +82,7 @@ use crate::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
 
 #[cfg(test)]
 pub(crate) use acls::tests as acl_tests;
-pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME, SubnetObstacle};
+pub use acls::{Acl, AclError, AclFilter, AclId, Acls, CLUSTER_NAME};
 pub use audit::{AUDIT_TOPIC, AuditError, AuditRequest, AuditStep, EVENT_BYTES_MAX, OPEN_TIMEOUT, Outbox, ReadyEvent};
 pub use backup::RestoreBackup;
 pub use balancer::{BalancerEvent, LoadReport, OwnedMove};
@@ -93,7 +95,7 @@ pub use features::{
     FeatureDirection, FeatureFault, FeatureUpdate, KRAFT_VERSION, METADATA_LOWEST, METADATA_VERSION, SUPPORTED as SUPPORTED_FEATURES,
     SupportedFeature, UpdateFeatures, UpdateFeaturesError,
 };
-pub use gates::{EARLIER_RELEASES, GATES, Gate, GateError, VoterFeatures, advertised_features, features_of_release};
+pub use gates::{GATES, Gate, GateError, VoterFeatures, advertised_features};
 pub use grace::{Grace, is_repartition_topic};
 pub use heartbeats::{BrokerEpochError, BrokerStatus, ConnectionLoss, Heartbeat, WantedState};
 pub use image::{Broker, Delta, Image, Partition, Topic};

@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::gates::{GateError, OWNER_EPOCHS};
+use crate::metadata::gates::OWNER_EPOCHS;
 use crate::metadata::{ConfigKind, ConfigResource, Image, Metadata, Record, Reply};
 use crate::tier::owner::{ClaimId, StoreRole};
 
@@ -38,9 +38,7 @@ pub enum StoreChange {
 /// Why the role was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StoreChangeError {
-    /// A node runs a release without owner epochs.
-    #[error("{0}")]
-    OldNode(String),
+    /// Only a controller of the previous release returns it.
     #[error("{0}")]
     SilentVoter(String),
     #[error("this cluster is a rehearsal, and can never write to the store; restore into a new cluster")]
@@ -96,10 +94,7 @@ impl Metadata {
             StoreChange::MarkRestore { is_unfinished } if is_unfinished == role.is_restore_unfinished => return Ok(Vec::new()),
             StoreChange::MarkRestore { is_unfinished } => set(UNFINISHED, is_unfinished.then(|| "true".to_owned())),
         };
-        let level = self.open_gate(&self.image, OWNER_EPOCHS).map_err(|error| match error {
-            GateError::SilentVoter { .. } => StoreChangeError::SilentVoter(error.to_string()),
-            GateError::OldBroker { .. } | GateError::OldVoter { .. } => StoreChangeError::OldNode(error.to_string()),
-        })?;
+        let level = self.image.level_record(OWNER_EPOCHS);
         Ok(level.into_iter().chain(record).collect())
     }
 }

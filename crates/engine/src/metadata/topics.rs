@@ -179,8 +179,6 @@ pub enum DeleteTopicError {
     NamedBothWays { topic_id: TopicId },
     #[error(transparent)]
     Protected(#[from] super::ProtectionError),
-    #[error("{0}; to delete topics without holding them, set milena.undelete.ms=0")]
-    Gate(#[from] super::GateError),
 }
 
 /// Whether the cluster keeps its own state in the topic: clients may not write to it.
@@ -222,7 +220,7 @@ impl Metadata {
             // Each topic continues the round where the last one ended, so many small topics spread like one large one.
             let start = ask.placement_start.wrapping_add((MAX_PARTITIONS - left).unsigned_abs());
             let tiered = super::tiering::tiered_by_default(topic, &settings);
-            let completed = self.with_default_durability(&ahead, tiered.unwrap_or_else(|| topic.clone()), &settings);
+            let completed = Self::with_default_durability(tiered.unwrap_or_else(|| topic.clone()), &settings);
             let result = self.create_topic(&ahead, &completed, &settings, start, left).map(|(mut created, records)| {
                 left -= i64::from(created.num_partitions);
                 records.iter().for_each(|record| ahead.apply(record));
@@ -317,7 +315,7 @@ impl Metadata {
                 return Err(DeleteTopicError::NamedBothWays { topic_id: topic.id });
             }
             self.image.check_deletable(&topic.name)?;
-            let deletion = self.deletion(now, period, topic, &records)?;
+            let deletion = self.deletion(now, period, topic, &records);
             records.extend(deletion);
             Ok(DeletedTopic { name: Arc::clone(&topic.name), topic_id: topic.id })
         });

@@ -10,12 +10,12 @@ use milena_config::broker::UNDELETE_MS;
 use milena_config::settings::Settings;
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::gates::{GateError, UNDELETE};
+use crate::metadata::gates::UNDELETE;
 use crate::metadata::labels::{FormerName, TopicLabel, held_name};
 use crate::metadata::partitions::Draft;
 use crate::metadata::reassignments::{has_committed_records, reassign};
 use crate::metadata::topics::check_new_name;
-use crate::metadata::{ConfigKind, ConfigResource, Image, Metadata, OwnRecord, Partition, Record, Reply, Request, Topic, is_internal};
+use crate::metadata::{ConfigKind, ConfigResource, Image, Metadata, OwnRecord, Partition, Record, Reply, Topic, is_internal};
 use crate::replica::link::LinkMode;
 use crate::types::{BrokerId, Now, Timestamp, TopicId};
 
@@ -48,7 +48,6 @@ pub enum HeldChange {
 
 /// Why a held topic was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum HeldError {
     #[error("the topic has been purged, and its records are gone")]
     Purged,
@@ -91,11 +90,6 @@ impl Image {
             None => Duration::ZERO,
         }
     }
-
-    /// As [`Image::may_open_gate`], for the first deletion that is held.
-    pub fn may_open_undelete(&self, request: &Request, file: &std::sync::Arc<Settings>) -> bool {
-        matches!(request, Request::DeleteTopics(_)) && self.feature_level(UNDELETE.feature) == 0 && !self.undelete_period(file).is_zero()
-    }
 }
 
 fn hold(topic: &Topic, now: Timestamp, until: Timestamp) -> Record {
@@ -133,13 +127,13 @@ impl Draft<'_> {
 
 impl Metadata {
     /// The records that delete `topic`. `earlier` has those of the request's other topics, which may have opened the gate.
-    pub(super) fn deletion(&self, now: Timestamp, period: Duration, topic: &Topic, earlier: &[Record]) -> Result<Vec<Record>, GateError> {
+    pub(super) fn deletion(&self, now: Timestamp, period: Duration, topic: &Topic, earlier: &[Record]) -> Vec<Record> {
         // A coordinator cannot return to its former state, and a link's copy is still in its source.
         if period.is_zero() || is_internal(&topic.name) || self.image.link_mode(topic.id) != LinkMode::Unlinked {
-            return Ok(vec![Record::RemoveTopic { topic_id: topic.id }]);
+            return vec![Record::RemoveTopic { topic_id: topic.id }];
         }
         let is_open = earlier.iter().rev().any(|record| matches!(record, Record::Own(_)));
-        let mut records = if is_open { Vec::new() } else { Vec::from_iter(self.open_undelete()?) };
+        let mut records = if is_open { Vec::new() } else { Vec::from_iter(self.image.level_record(UNDELETE)) };
         let mut draft = self.draft();
         for (index, _) in topic.partitions.iter().filter(|(_, partition)| !partition.adding.is_empty() || !partition.removing.is_empty()) {
             // Cancelling fails if only the new replicas have the records. That reassignment completes unseen.
@@ -147,16 +141,7 @@ impl Metadata {
         }
         records.push(hold(topic, now, now.plus(period)));
         records.extend(draft.records);
-        Ok(records)
-    }
-
-    /// In a new cluster the feature is on by default, so a voter that is down must not prevent the first deletion.
-    fn open_undelete(&self) -> Result<Option<Record>, GateError> {
-        if !self.image.was_founded_with_undelete() {
-            return self.open_gate(&self.image, UNDELETE);
-        }
-        let responding = self.voters.iter().filter(|(_, features)| features.is_some());
-        UNDELETE.open(&self.image, responding)
+        records
     }
 
     pub(super) fn change_held(&self, now: Timestamp, change: &HeldChange) -> (Vec<Record>, Reply) {

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use milena_support::lock;
 
 use super::{Disk, File, OpenOptions, is_out_of_space, real};
 use crate::entropy::Random;
@@ -45,7 +47,7 @@ impl Disk {
             Self::Real => &REAL,
             Self::Sim(disk) => &disk.ballast,
         };
-        registry.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&registry.0)
     }
 
     fn set_complete(&self, directory: &Path, is_complete: bool) {

@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use milena_support::lock;
 
 use super::sim::SimDisk;
 use crate::sys;
@@ -77,7 +79,7 @@ impl FileSystem {
     }
 
     fn in_doubt(&self) -> MutexGuard<'_, bool> {
-        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.in_doubt)
     }
 }
 

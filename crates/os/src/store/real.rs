@@ -1,10 +1,11 @@
 //! The stores of the `object_store` crate. Requests run on their own thread, because signing an upload hashes all of it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
 use milena_config::tiering::{Backend, StoreConfig};
+use milena_support::lock;
 use milena_support::s3;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -53,7 +54,7 @@ impl Client {
     /// Reads the key file, which costs little beside a request.
     fn objects(&self) -> Result<Arc<dyn ObjectStore>, StoreError> {
         let key = read_key(&self.config)?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = lock(&self.current);
         if key != current.0 {
             let objects = connect(&self.config, key.as_ref())?;
             *current = (key, objects);

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_support::lock;
 
 use super::{Request, Response, StoreError};
 use crate::clock::Clock;
@@ -80,7 +81,7 @@ impl SimStore {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(super) async fn call(&self, clock: &Clock, name: String, request: Request) -> Result<Response, StoreError> {

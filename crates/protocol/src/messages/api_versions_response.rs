@@ -1,4 +1,4 @@
-//! ApiVersionsResponse: response, versions 0-4.
+//! ApiVersionsResponse: response, versions 0-5.
 //!
 //! Generated from facts/messages/18_api_versions.msg by `cargo xtask codegen`; do not edit.
 
@@ -9,15 +9,15 @@ use crate::wire::{self, DecodeError, EncodeError, RawTaggedField};
 pub struct ApiVersionsResponse {
     pub error_code: i16,
     pub api_keys: Vec<ApiVersion>,
-    /// Versions 1-4; dropped where absent.
+    /// Versions 1-5; dropped where absent.
     pub throttle_time_ms: i32,
-    /// Versions 3-4; tag 0 in 3+; dropped where absent.
+    /// Versions 3-5; tag 0 in 3+; dropped where absent.
     pub supported_features: Vec<SupportedFeatureKey>,
-    /// Versions 3-4; tag 1 in 3+; dropped where absent; default -1.
+    /// Versions 3-5; tag 1 in 3+; dropped where absent; default -1.
     pub finalized_features_epoch: i64,
-    /// Versions 3-4; tag 2 in 3+; dropped where absent.
+    /// Versions 3-5; tag 2 in 3+; dropped where absent.
     pub finalized_features: Vec<FinalizedFeatureKey>,
-    /// Versions 3-4; tag 3 in 3+; dropped where absent.
+    /// Versions 3-5; tag 3 in 3+; dropped where absent.
     pub zk_migration_ready: bool,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
@@ -72,7 +72,7 @@ impl ApiVersionsResponse {
     pub const NAME: &'static str = "ApiVersionsResponse";
     pub const KEY: ApiKey = ApiKey::ApiVersions;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 4;
+    pub const HIGHEST: i16 = 5;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(3);
 

@@ -1,4 +1,4 @@
-//! DeleteGroupsRequest: request, versions 0-2.
+//! DeleteGroupsRequest: request, versions 0-3.
 //!
 //! Generated from facts/messages/42_delete_groups.msg by `cargo xtask codegen`; do not edit.
 
@@ -17,7 +17,7 @@ impl DeleteGroupsRequest {
     pub const NAME: &'static str = "DeleteGroupsRequest";
     pub const KEY: ApiKey = ApiKey::DeleteGroups;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 2;
+    pub const HIGHEST: i16 = 3;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(2);
 

@@ -1,4 +1,4 @@
-//! DeleteGroupsResponse: response, versions 0-2.
+//! DeleteGroupsResponse: response, versions 0-3.
 //!
 //! Generated from facts/messages/42_delete_groups.msg by `cargo xtask codegen`; do not edit.
 
@@ -18,6 +18,8 @@ pub struct DeletableGroupResult {
     /// Key of its array; a group id.
     pub group_id: String,
     pub error_code: i16,
+    /// Versions 3; dropped where absent; default null.
+    pub error_message: Option<String>,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
 }
@@ -26,7 +28,7 @@ impl DeleteGroupsResponse {
     pub const NAME: &'static str = "DeleteGroupsResponse";
     pub const KEY: ApiKey = ApiKey::DeleteGroups;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 2;
+    pub const HIGHEST: i16 = 3;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(2);
 
@@ -73,6 +75,7 @@ impl DeletableGroupResult {
         Self {
             group_id: cursor.string(flexible),
             error_code: cursor.i16(),
+            error_message: if version >= 3 { cursor.nullable_string(flexible, true) } else { None },
             unknown_tagged_fields: if flexible { cursor.unknown_tags() } else { Vec::new() },
         }
     }
@@ -81,6 +84,9 @@ impl DeletableGroupResult {
         let flexible = version >= 2;
         out.string(&self.group_id, flexible);
         out.i16(self.error_code);
+        if version >= 3 {
+            out.nullable_string(self.error_message.as_deref(), flexible, true, "DeleteGroupsResponse.DeletableGroupResult.error_message");
+        }
         if flexible {
             out.unknown_tags(&self.unknown_tagged_fields);
         } else {

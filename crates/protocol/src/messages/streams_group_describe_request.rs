@@ -1,4 +1,4 @@
-//! StreamsGroupDescribeRequest: request, versions 0.
+//! StreamsGroupDescribeRequest: request, versions 0-1.
 //!
 //! Generated from facts/messages/89_streams_group_describe.msg by `cargo xtask codegen`; do not edit.
 
@@ -10,6 +10,8 @@ pub struct StreamsGroupDescribeRequest {
     /// A group id.
     pub group_ids: Vec<String>,
     pub include_authorized_operations: bool,
+    /// Versions 1.
+    pub include_topology_description: bool,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
 }
@@ -18,7 +20,7 @@ impl StreamsGroupDescribeRequest {
     pub const NAME: &'static str = "StreamsGroupDescribeRequest";
     pub const KEY: ApiKey = ApiKey::StreamsGroupDescribe;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 0;
+    pub const HIGHEST: i16 = 1;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(0);
 
@@ -42,6 +44,7 @@ impl StreamsGroupDescribeRequest {
         Self {
             group_ids: cursor.array(true, 1, version, |cursor, _| cursor.string(true)),
             include_authorized_operations: cursor.bool(),
+            include_topology_description: if version >= 1 { cursor.bool() } else { false },
             unknown_tagged_fields: cursor.unknown_tags(),
         }
     }
@@ -49,6 +52,11 @@ impl StreamsGroupDescribeRequest {
     fn write(&self, out: &mut wire::Encoder, version: i16) {
         out.array(&self.group_ids, true, version, wire::write_compact_string);
         out.bool(self.include_authorized_operations);
+        if version >= 1 {
+            out.bool(self.include_topology_description);
+        } else if self.include_topology_description {
+            out.absent("StreamsGroupDescribeRequest.include_topology_description");
+        }
         out.unknown_tags(&self.unknown_tagged_fields);
     }
 }

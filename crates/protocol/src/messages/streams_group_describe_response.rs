@@ -1,4 +1,4 @@
-//! StreamsGroupDescribeResponse: response, versions 0.
+//! StreamsGroupDescribeResponse: response, versions 0-1.
 //!
 //! Generated from facts/messages/89_streams_group_describe.msg by `cargo xtask codegen`; do not edit.
 
@@ -28,6 +28,12 @@ pub struct DescribedGroup {
     pub members: Vec<Member>,
     /// Default -2147483648.
     pub authorized_operations: i32,
+    /// Versions 1; default null.
+    pub topology_description: Option<TopologyDescription>,
+    /// Versions 1.
+    pub topology_description_status: i8,
+    /// Versions 1; dropped where absent; default null.
+    pub assignor_name: Option<String>,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
 }
@@ -44,6 +50,9 @@ impl Default for DescribedGroup {
             topology: None,
             members: Vec::new(),
             authorized_operations: -2_147_483_648,
+            topology_description: None,
+            topology_description_status: 0,
+            assignor_name: None,
             unknown_tagged_fields: Vec::new(),
         }
     }
@@ -148,11 +157,49 @@ pub struct TopicInfo {
     pub unknown_tagged_fields: Vec<RawTaggedField>,
 }
 
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct TopologyDescription {
+    pub subtopologies: Vec<TopologyDescriptionSubtopology>,
+    pub global_stores: Vec<TopologyDescriptionGlobalStore>,
+    /// Tagged fields that the version read does not know.
+    pub unknown_tagged_fields: Vec<RawTaggedField>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct TopologyDescriptionSubtopology {
+    pub subtopology_id: String,
+    pub nodes: Vec<TopologyDescriptionNode>,
+    /// Tagged fields that the version read does not know.
+    pub unknown_tagged_fields: Vec<RawTaggedField>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct TopologyDescriptionNode {
+    pub name: String,
+    pub node_type: i8,
+    /// A topic name.
+    pub source_topics: Vec<String>,
+    /// A topic name; default null.
+    pub sink_topic: Option<String>,
+    pub stores: Vec<String>,
+    pub successors: Vec<String>,
+    /// Tagged fields that the version read does not know.
+    pub unknown_tagged_fields: Vec<RawTaggedField>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct TopologyDescriptionGlobalStore {
+    pub source: TopologyDescriptionNode,
+    pub processor: TopologyDescriptionNode,
+    /// Tagged fields that the version read does not know.
+    pub unknown_tagged_fields: Vec<RawTaggedField>,
+}
+
 impl StreamsGroupDescribeResponse {
     pub const NAME: &'static str = "StreamsGroupDescribeResponse";
     pub const KEY: ApiKey = ApiKey::StreamsGroupDescribe;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 0;
+    pub const HIGHEST: i16 = 1;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(0);
 
@@ -199,6 +246,13 @@ impl DescribedGroup {
             topology: if cursor.struct_follows(false) { Some(Topology::read(cursor, version)) } else { None },
             members: cursor.array(true, 28, version, Member::read),
             authorized_operations: cursor.i32(),
+            topology_description: if version >= 1 {
+                if cursor.struct_follows(false) { Some(TopologyDescription::read(cursor, version)) } else { None }
+            } else {
+                None
+            },
+            topology_description_status: if version >= 1 { cursor.i8() } else { 0 },
+            assignor_name: if version >= 1 { cursor.nullable_string(true, true) } else { None },
             unknown_tagged_fields: cursor.unknown_tags(),
         }
     }
@@ -216,6 +270,26 @@ impl DescribedGroup {
         }
         out.array(&self.members, true, version, Member::write);
         out.i32(self.authorized_operations);
+        if version >= 1 {
+            out.struct_mark(
+                self.topology_description.is_some(),
+                false,
+                true,
+                "StreamsGroupDescribeResponse.DescribedGroup.topology_description",
+            );
+            if let Some(value) = &self.topology_description {
+                value.write(out, version);
+            }
+            out.i8(self.topology_description_status);
+            out.nullable_string(self.assignor_name.as_deref(), true, true, "StreamsGroupDescribeResponse.DescribedGroup.assignor_name");
+        } else {
+            if self.topology_description.is_some() {
+                out.absent("StreamsGroupDescribeResponse.DescribedGroup.topology_description");
+            }
+            if self.topology_description_status != 0 {
+                out.absent("StreamsGroupDescribeResponse.DescribedGroup.topology_description_status");
+            }
+        }
         out.unknown_tags(&self.unknown_tagged_fields);
     }
 }
@@ -402,6 +476,78 @@ impl TopicInfo {
         out.i32(self.partitions);
         out.i16(self.replication_factor);
         out.array(&self.topic_configs, true, version, KeyValue::write);
+        out.unknown_tags(&self.unknown_tagged_fields);
+    }
+}
+
+impl TopologyDescription {
+    pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
+        Self {
+            subtopologies: cursor.array(true, 3, version, TopologyDescriptionSubtopology::read),
+            global_stores: cursor.array(true, 15, version, TopologyDescriptionGlobalStore::read),
+            unknown_tagged_fields: cursor.unknown_tags(),
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
+        out.array(&self.subtopologies, true, version, TopologyDescriptionSubtopology::write);
+        out.array(&self.global_stores, true, version, TopologyDescriptionGlobalStore::write);
+        out.unknown_tags(&self.unknown_tagged_fields);
+    }
+}
+
+impl TopologyDescriptionSubtopology {
+    pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
+        Self {
+            subtopology_id: cursor.string(true),
+            nodes: cursor.array(true, 7, version, TopologyDescriptionNode::read),
+            unknown_tagged_fields: cursor.unknown_tags(),
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
+        out.string(&self.subtopology_id, true);
+        out.array(&self.nodes, true, version, TopologyDescriptionNode::write);
+        out.unknown_tags(&self.unknown_tagged_fields);
+    }
+}
+
+impl TopologyDescriptionNode {
+    pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
+        Self {
+            name: cursor.string(true),
+            node_type: cursor.i8(),
+            source_topics: cursor.array(true, 1, version, |cursor, _| cursor.string(true)),
+            sink_topic: cursor.nullable_string(true, true),
+            stores: cursor.array(true, 1, version, |cursor, _| cursor.string(true)),
+            successors: cursor.array(true, 1, version, |cursor, _| cursor.string(true)),
+            unknown_tagged_fields: cursor.unknown_tags(),
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
+        out.string(&self.name, true);
+        out.i8(self.node_type);
+        out.array(&self.source_topics, true, version, wire::write_compact_string);
+        out.nullable_string(self.sink_topic.as_deref(), true, true, "StreamsGroupDescribeResponse.TopologyDescriptionNode.sink_topic");
+        out.array(&self.stores, true, version, wire::write_compact_string);
+        out.array(&self.successors, true, version, wire::write_compact_string);
+        out.unknown_tags(&self.unknown_tagged_fields);
+    }
+}
+
+impl TopologyDescriptionGlobalStore {
+    pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
+        Self {
+            source: TopologyDescriptionNode::read(cursor, version),
+            processor: TopologyDescriptionNode::read(cursor, version),
+            unknown_tagged_fields: cursor.unknown_tags(),
+        }
+    }
+
+    pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
+        self.source.write(out, version);
+        self.processor.write(out, version);
         out.unknown_tags(&self.unknown_tagged_fields);
     }
 }

@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeatRequest: request, versions 0.
+//! StreamsGroupHeartbeatRequest: request, versions 0-1.
 //!
 //! Generated from facts/messages/88_streams_group_heartbeat.msg by `cargo xtask codegen`; do not edit.
 
@@ -146,7 +146,7 @@ impl StreamsGroupHeartbeatRequest {
     pub const NAME: &'static str = "StreamsGroupHeartbeatRequest";
     pub const KEY: ApiKey = ApiKey::StreamsGroupHeartbeat;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 0;
+    pub const HIGHEST: i16 = 1;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(0);
 

@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeatResponse: response, versions 0.
+//! StreamsGroupHeartbeatResponse: response, versions 0-1.
 //!
 //! Generated from facts/messages/88_streams_group_heartbeat.msg by `cargo xtask codegen`; do not edit.
 
@@ -14,8 +14,11 @@ pub struct StreamsGroupHeartbeatResponse {
     pub member_id: String,
     pub member_epoch: i32,
     pub heartbeat_interval_ms: i32,
-    pub acceptable_recovery_lag: i32,
+    /// Versions 0.
+    pub acceptable_recovery_lag_legacy: i32,
     pub task_offset_interval_ms: i32,
+    /// Versions 1; dropped where absent; default -1.
+    pub acceptable_recovery_lag: i64,
     pub status: Option<Vec<Status>>,
     /// Default null.
     pub active_tasks: Option<Vec<TaskIds>>,
@@ -23,6 +26,8 @@ pub struct StreamsGroupHeartbeatResponse {
     pub standby_tasks: Option<Vec<TaskIds>>,
     /// Default null.
     pub warmup_tasks: Option<Vec<TaskIds>>,
+    /// Versions 1.
+    pub topology_description_required: bool,
     pub endpoint_information_epoch: i32,
     /// Default null.
     pub partitions_by_user_endpoint: Option<Vec<EndpointToPartitions>>,
@@ -39,12 +44,14 @@ impl Default for StreamsGroupHeartbeatResponse {
             member_id: String::new(),
             member_epoch: 0,
             heartbeat_interval_ms: 0,
-            acceptable_recovery_lag: 0,
+            acceptable_recovery_lag_legacy: 0,
             task_offset_interval_ms: 0,
+            acceptable_recovery_lag: -1,
             status: Some(Vec::new()),
             active_tasks: None,
             standby_tasks: None,
             warmup_tasks: None,
+            topology_description_required: false,
             endpoint_information_epoch: 0,
             partitions_by_user_endpoint: None,
             unknown_tagged_fields: Vec::new(),
@@ -98,7 +105,7 @@ impl StreamsGroupHeartbeatResponse {
     pub const NAME: &'static str = "StreamsGroupHeartbeatResponse";
     pub const KEY: ApiKey = ApiKey::StreamsGroupHeartbeat;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 0;
+    pub const HIGHEST: i16 = 1;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(0);
 
@@ -126,12 +133,14 @@ impl StreamsGroupHeartbeatResponse {
             member_id: cursor.string(true),
             member_epoch: cursor.i32(),
             heartbeat_interval_ms: cursor.i32(),
-            acceptable_recovery_lag: cursor.i32(),
+            acceptable_recovery_lag_legacy: if version <= 0 { cursor.i32() } else { 0 },
             task_offset_interval_ms: cursor.i32(),
+            acceptable_recovery_lag: if version >= 1 { cursor.i64() } else { -1 },
             status: cursor.nullable_array(true, true, 3, version, Status::read),
             active_tasks: cursor.nullable_array(true, true, 3, version, TaskIds::read),
             standby_tasks: cursor.nullable_array(true, true, 3, version, TaskIds::read),
             warmup_tasks: cursor.nullable_array(true, true, 3, version, TaskIds::read),
+            topology_description_required: if version >= 1 { cursor.bool() } else { false },
             endpoint_information_epoch: cursor.i32(),
             partitions_by_user_endpoint: cursor.nullable_array(true, true, 7, version, EndpointToPartitions::read),
             unknown_tagged_fields: cursor.unknown_tags(),
@@ -145,8 +154,15 @@ impl StreamsGroupHeartbeatResponse {
         out.string(&self.member_id, true);
         out.i32(self.member_epoch);
         out.i32(self.heartbeat_interval_ms);
-        out.i32(self.acceptable_recovery_lag);
+        if version <= 0 {
+            out.i32(self.acceptable_recovery_lag_legacy);
+        } else if self.acceptable_recovery_lag_legacy != 0 {
+            out.absent("StreamsGroupHeartbeatResponse.acceptable_recovery_lag_legacy");
+        }
         out.i32(self.task_offset_interval_ms);
+        if version >= 1 {
+            out.i64(self.acceptable_recovery_lag);
+        }
         out.nullable_array(self.status.as_deref(), true, true, "StreamsGroupHeartbeatResponse.status", version, Status::write);
         out.nullable_array(self.active_tasks.as_deref(), true, true, "StreamsGroupHeartbeatResponse.active_tasks", version, TaskIds::write);
         out.nullable_array(
@@ -158,6 +174,11 @@ impl StreamsGroupHeartbeatResponse {
             TaskIds::write,
         );
         out.nullable_array(self.warmup_tasks.as_deref(), true, true, "StreamsGroupHeartbeatResponse.warmup_tasks", version, TaskIds::write);
+        if version >= 1 {
+            out.bool(self.topology_description_required);
+        } else if self.topology_description_required {
+            out.absent("StreamsGroupHeartbeatResponse.topology_description_required");
+        }
         out.i32(self.endpoint_information_epoch);
         out.nullable_array(
             self.partitions_by_user_endpoint.as_deref(),

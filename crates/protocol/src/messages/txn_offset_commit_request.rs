@@ -1,9 +1,9 @@
-//! TxnOffsetCommitRequest: request, versions 0-5.
+//! TxnOffsetCommitRequest: request, versions 0-6.
 //!
 //! Generated from facts/messages/28_txn_offset_commit.msg by `cargo xtask codegen`; do not edit.
 
 use crate::api::ApiKey;
-use crate::wire::{self, DecodeError, EncodeError, RawTaggedField};
+use crate::wire::{self, DecodeError, EncodeError, RawTaggedField, Uuid};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct TxnOffsetCommitRequest {
@@ -14,11 +14,11 @@ pub struct TxnOffsetCommitRequest {
     /// A producer id.
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Versions 3-5; default -1.
-    pub generation_id: i32,
-    /// Versions 3-5.
+    /// Versions 3-6; default -1.
+    pub generation_id_or_member_epoch: i32,
+    /// Versions 3-6.
     pub member_id: String,
-    /// Versions 3-5; default null.
+    /// Versions 3-6; default null.
     pub group_instance_id: Option<String>,
     pub topics: Vec<TxnOffsetCommitRequestTopic>,
     /// Tagged fields that the version read does not know.
@@ -32,7 +32,7 @@ impl Default for TxnOffsetCommitRequest {
             group_id: String::new(),
             producer_id: 0,
             producer_epoch: 0,
-            generation_id: -1,
+            generation_id_or_member_epoch: -1,
             member_id: String::new(),
             group_instance_id: None,
             topics: Vec::new(),
@@ -43,8 +43,10 @@ impl Default for TxnOffsetCommitRequest {
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitRequestTopic {
-    /// A topic name.
+    /// Versions 0-5; dropped where absent; a topic name.
     pub name: String,
+    /// Versions 6; dropped where absent.
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
@@ -54,7 +56,7 @@ pub struct TxnOffsetCommitRequestTopic {
 pub struct TxnOffsetCommitRequestPartition {
     pub partition_index: i32,
     pub committed_offset: i64,
-    /// Versions 2-5; dropped where absent; default -1.
+    /// Versions 2-6; dropped where absent; default -1.
     pub committed_leader_epoch: i32,
     pub committed_metadata: Option<String>,
     /// Tagged fields that the version read does not know.
@@ -77,7 +79,7 @@ impl TxnOffsetCommitRequest {
     pub const NAME: &'static str = "TxnOffsetCommitRequest";
     pub const KEY: ApiKey = ApiKey::TxnOffsetCommit;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 5;
+    pub const HIGHEST: i16 = 6;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(3);
 
@@ -104,7 +106,7 @@ impl TxnOffsetCommitRequest {
             group_id: cursor.string(flexible),
             producer_id: cursor.i64(),
             producer_epoch: cursor.i16(),
-            generation_id: if version >= 3 { cursor.i32() } else { -1 },
+            generation_id_or_member_epoch: if version >= 3 { cursor.i32() } else { -1 },
             member_id: if version >= 3 { cursor.string(flexible) } else { String::new() },
             group_instance_id: if version >= 3 { cursor.nullable_string(flexible, true) } else { None },
             topics: cursor.array(flexible, 3, version, TxnOffsetCommitRequestTopic::read),
@@ -119,12 +121,12 @@ impl TxnOffsetCommitRequest {
         out.i64(self.producer_id);
         out.i16(self.producer_epoch);
         if version >= 3 {
-            out.i32(self.generation_id);
+            out.i32(self.generation_id_or_member_epoch);
             out.string(&self.member_id, flexible);
             out.nullable_string(self.group_instance_id.as_deref(), flexible, true, "TxnOffsetCommitRequest.group_instance_id");
         } else {
-            if self.generation_id != -1 {
-                out.absent("TxnOffsetCommitRequest.generation_id");
+            if self.generation_id_or_member_epoch != -1 {
+                out.absent("TxnOffsetCommitRequest.generation_id_or_member_epoch");
             }
             if !self.member_id.is_empty() {
                 out.absent("TxnOffsetCommitRequest.member_id");
@@ -146,7 +148,8 @@ impl TxnOffsetCommitRequestTopic {
     pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
         let flexible = version >= 3;
         Self {
-            name: cursor.string(flexible),
+            name: if version <= 5 { cursor.string(flexible) } else { String::new() },
+            topic_id: if version >= 6 { cursor.uuid() } else { Uuid::ZERO },
             partitions: cursor.array(flexible, 14, version, TxnOffsetCommitRequestPartition::read),
             unknown_tagged_fields: if flexible { cursor.unknown_tags() } else { Vec::new() },
         }
@@ -154,7 +157,12 @@ impl TxnOffsetCommitRequestTopic {
 
     pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
         let flexible = version >= 3;
-        out.string(&self.name, flexible);
+        if version <= 5 {
+            out.string(&self.name, flexible);
+        }
+        if version >= 6 {
+            out.uuid(self.topic_id);
+        }
         out.array(&self.partitions, flexible, version, TxnOffsetCommitRequestPartition::write);
         if flexible {
             out.unknown_tags(&self.unknown_tagged_fields);

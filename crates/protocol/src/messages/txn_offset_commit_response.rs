@@ -1,9 +1,9 @@
-//! TxnOffsetCommitResponse: response, versions 0-5.
+//! TxnOffsetCommitResponse: response, versions 0-6.
 //!
 //! Generated from facts/messages/28_txn_offset_commit.msg by `cargo xtask codegen`; do not edit.
 
 use crate::api::ApiKey;
-use crate::wire::{self, DecodeError, EncodeError, RawTaggedField};
+use crate::wire::{self, DecodeError, EncodeError, RawTaggedField, Uuid};
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitResponse {
@@ -15,8 +15,10 @@ pub struct TxnOffsetCommitResponse {
 
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitResponseTopic {
-    /// A topic name.
+    /// Versions 0-5; dropped where absent; a topic name.
     pub name: String,
+    /// Versions 6; dropped where absent.
+    pub topic_id: Uuid,
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
     /// Tagged fields that the version read does not know.
     pub unknown_tagged_fields: Vec<RawTaggedField>,
@@ -34,7 +36,7 @@ impl TxnOffsetCommitResponse {
     pub const NAME: &'static str = "TxnOffsetCommitResponse";
     pub const KEY: ApiKey = ApiKey::TxnOffsetCommit;
     pub const LOWEST: i16 = 0;
-    pub const HIGHEST: i16 = 5;
+    pub const HIGHEST: i16 = 6;
     /// The first version with compact lengths and tagged sections.
     pub const FLEXIBLE_FROM: Option<i16> = Some(3);
 
@@ -79,7 +81,8 @@ impl TxnOffsetCommitResponseTopic {
     pub(crate) fn read(cursor: &mut wire::Cursor<'_>, version: i16) -> Self {
         let flexible = version >= 3;
         Self {
-            name: cursor.string(flexible),
+            name: if version <= 5 { cursor.string(flexible) } else { String::new() },
+            topic_id: if version >= 6 { cursor.uuid() } else { Uuid::ZERO },
             partitions: cursor.array(flexible, 6, version, TxnOffsetCommitResponsePartition::read),
             unknown_tagged_fields: if flexible { cursor.unknown_tags() } else { Vec::new() },
         }
@@ -87,7 +90,12 @@ impl TxnOffsetCommitResponseTopic {
 
     pub(crate) fn write(&self, out: &mut wire::Encoder, version: i16) {
         let flexible = version >= 3;
-        out.string(&self.name, flexible);
+        if version <= 5 {
+            out.string(&self.name, flexible);
+        }
+        if version >= 6 {
+            out.uuid(self.topic_id);
+        }
         out.array(&self.partitions, flexible, version, TxnOffsetCommitResponsePartition::write);
         if flexible {
             out.unknown_tags(&self.unknown_tagged_fields);

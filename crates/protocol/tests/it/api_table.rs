@@ -8,6 +8,14 @@ use serde_json::Value;
 
 use crate::vectors::{golden, lines};
 
+/// The vectors are from Kafka 4.3. These APIs have one more version in 4.4.
+const NEWER: [ApiKey; 5] =
+    [ApiKey::ApiVersions, ApiKey::DeleteGroups, ApiKey::StreamsGroupDescribe, ApiKey::StreamsGroupHeartbeat, ApiKey::TxnOffsetCommit];
+
+fn in_kafka_4_3(key: ApiKey, (low, high): (i16, i16)) -> (i16, i16) {
+    (low, high - i16::from(NEWER.contains(&key)))
+}
+
 fn number(value: &Value) -> i16 {
     i16::try_from(value.as_i64().unwrap()).unwrap()
 }
@@ -20,7 +28,7 @@ fn every_api_has_kafkas_versions_listeners_and_headers() {
         let row = info(key);
         assert_eq!(row.key, key);
         assert_eq!(row.name, line["api"]);
-        assert_eq!(row.accepts, (number(&line["low"]), number(&line["stable_high"])), "{key}");
+        assert_eq!(in_kafka_4_3(key, row.accepts), (number(&line["low"]), number(&line["stable_high"])), "{key}");
         assert_eq!(row.unstable, line["unstable"].as_bool().unwrap().then(|| number(&line["high"])), "{key}");
         assert_eq!(
             (Value::from(row.cluster), Value::from(row.forward)),
@@ -58,7 +66,7 @@ fn the_advertised_ranges_are_those_of_a_real_node() {
             .iter()
             .map(|key| info(*key))
             .filter(|row| offered(row) && !matches!(row.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry))
-            .map(|row| (row.key.code(), row.advertises))
+            .map(|row| (row.key.code(), in_kafka_4_3(row.key, row.advertises)))
             .collect();
         assert_eq!(ours, theirs);
     }

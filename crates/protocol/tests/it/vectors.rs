@@ -10,6 +10,10 @@ use crate::json_form::{hex, unhex};
 
 /// Kafka's class holds the type alone and takes the version in front of it for the frame; here both are `ControlRecordKey`.
 const OTHERWISE_NAMED: &str = "ControlRecordTypeSchema";
+const RENAMED_IN_4_4: [(&str, &str, &str); 2] = [
+    ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLag", "acceptableRecoveryLagLegacy"),
+    ("TxnOffsetCommitRequest", "generationId", "generationIdOrMemberEpoch"),
+];
 const NO_VECTORS: [&str; 5] = ["apis.jsonl", "enums.jsonl", "errors.jsonl", "fields.jsonl", "whole.jsonl"];
 
 /// One vector: a message of a real Kafka, and what it is.
@@ -84,6 +88,13 @@ fn check(vector: &Vector) -> Result<(), String> {
     let mut theirs = vector.line["json"].clone();
     if vector.line["message"] == OTHERWISE_NAMED {
         theirs["version"] = vector.line["version"].clone();
+    }
+    for (message, old, new) in RENAMED_IN_4_4 {
+        if vector.message == message
+            && let Some(value) = theirs.as_object_mut().unwrap().remove(old)
+        {
+            theirs[new] = value;
+        }
     }
     same(&ours, &theirs)?;
     let (found, wanted) = (sorted(unknown), sorted(their_unknown(&vector.line)));

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use milena_schema::comparison::Comparison;
 use milena_schema::{Definition, Schema};
 use serde_json::{Value, json};
 
@@ -23,10 +24,8 @@ impl Rules<'_> {
         };
         let mut candidate = self.candidate(subject, self.requested(subject, request)?, query, Strictness::New)?;
         self.complete_contract(subject, self.next_number(subject)?, &mut candidate.definition)?;
-        let group = |definition| self.compatibility_group(subject, definition);
         let messages = match against {
-            Some(version) if group(&version.stored.definition) != group(&candidate.definition) => Vec::new(),
-            Some(version) => self.problems_with(subject, &candidate.schema, [&**version])?,
+            Some(version) => self.problems_with(subject, &candidate.definition, &candidate.schema, [&**version])?,
             None => self.problems(subject, &candidate.definition, &candidate.schema)?,
         };
         let is_compatible = messages.is_empty();
@@ -39,28 +38,29 @@ impl Rules<'_> {
 
     /// Why `schema` cannot be the next version of `subject`.
     pub(super) fn problems(&self, subject: &str, definition: &Definition, schema: &Schema) -> Result<Vec<String>> {
-        let count = self.level(subject)?.compared_versions();
-        let group = self.compatibility_group(subject, definition);
-        let versions =
-            self.state.live_versions(subject).rev().filter(|it| self.compatibility_group(subject, &it.stored.definition) == group);
-        self.problems_with(subject, schema, versions.take(count).map(|version| &**version))
+        self.problems_with(subject, definition, schema, self.state.live_versions(subject).rev().map(|version| &**version))
     }
 
     /// Stops at the first version that is incompatible.
-    fn problems_with<'v>(&self, subject: &str, schema: &Schema, versions: impl IntoIterator<Item = &'v Version>) -> Result<Vec<String>> {
-        let (level, policy, started) = (self.level(subject)?, self.policy(subject), Instant::now());
-        for version in versions.into_iter().filter(|_| level.compared_versions() > 0) {
+    fn problems_with<'v>(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        schema: &Schema,
+        versions: impl IntoIterator<Item = &'v Version>,
+    ) -> Result<Vec<String>> {
+        let group_property = self.inherited(subject, "compatibilityGroup").and_then(Value::as_str);
+        let mut comparison = Comparison::new(self.level(subject)?, self.policy(subject), group_property, definition);
+        let started = Instant::now();
+        for version in versions {
+            if !comparison.selects(&version.stored.definition) {
+                continue;
+            }
             if started.elapsed() > TIME_LIMIT {
                 return Err(Code::Timeout.because(format_args!("Comparing with the versions of {subject} took more than {TIME_LIMIT:?}")));
             }
-            let number = version.number;
-            let old = match self.parse(version) {
-                Ok(old) => old,
-                Err(failure) => {
-                    return Ok(vec![format!("Version {number} cannot be compared; delete it, or use the level NONE. {}", failure.message)]);
-                }
-            };
-            let problems = level.problems(schema, &old, number, policy);
+            let old = self.parse(version);
+            let problems = comparison.problems(schema, version.number, old.as_deref().map_err(|failure| &failure.message));
             if !problems.is_empty() {
                 return Ok(problems);
             }

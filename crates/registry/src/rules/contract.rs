@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use milena_schema::comparison::effective_metadata;
 use milena_schema::{Definition, Metadata, RULE_LISTS};
 use serde_json::{Value, json};
 
@@ -32,8 +33,7 @@ impl Rules<'_> {
             Some(metadata)
         };
         let [default, last] = METADATA_SETTINGS.map(|name| self.inherited(subject, name).map(|it| metadata(name, it)).transpose());
-        let own = definition.metadata.take().or_else(inherited_metadata);
-        definition.metadata = [default?, own, last?].into_iter().flatten().map(|it| *it).reduce(merge_metadata).map(Box::new);
+        definition.metadata = effective_metadata([default?, last?], definition.metadata.take(), inherited_metadata());
 
         let [default, last] = RULE_SETTINGS.map(|name| self.inherited(subject, name).cloned());
         let inherited_rules = latest.and_then(|latest| latest.rule_set.clone());
@@ -41,11 +41,6 @@ impl Rules<'_> {
         let own = definition.rule_set.take().filter(|own| inherited_rules.is_some() || has_rules(own)).or(inherited_rules);
         definition.rule_set = [default, own.map(|own| *own), last].into_iter().flatten().reduce(merge_rules).map(Box::new);
         Ok(())
-    }
-
-    /// Versions are compared only within a group. `None` without the setting, or without its property.
-    pub(super) fn compatibility_group<'d>(&self, subject: &str, definition: &'d Definition) -> Option<&'d String> {
-        definition.metadata.as_ref()?.properties.as_ref()?.get(self.inherited(subject, "compatibilityGroup")?.as_str()?)
     }
 }
 
@@ -63,13 +58,6 @@ pub(super) fn matches(wanted: &Definition, stored: &Definition) -> bool {
 
 pub(super) fn metadata(setting: &str, value: &Value) -> Result<Box<Metadata>> {
     serde_json::from_value(value.clone()).map_err(|error| Code::InvalidConfig.because(format_args!("Invalid {setting}: {error}")))
-}
-
-fn merge_metadata(mut base: Metadata, added: Metadata) -> Metadata {
-    added.tags.into_iter().for_each(|tags| base.tags.get_or_insert_default().extend(tags));
-    added.properties.into_iter().for_each(|properties| base.properties.get_or_insert_default().extend(properties));
-    added.sensitive.into_iter().for_each(|names| base.sensitive.get_or_insert_default().extend(names));
-    base
 }
 
 fn rules_in<'a>(rule_set: &'a Value, list: &str) -> &'a [Value] {

@@ -36,6 +36,7 @@ fn confluents_topic_is_taken_over() {
 #[test]
 fn the_topic_of_a_release_opens_whole() {
     serves_recorded_topic(include_str!("../golden/afcace05.jsonl"), 53);
+    serves_recorded_topic(include_str!("../golden/36e70bf1.jsonl"), 53);
 }
 
 fn serves_recorded_topic(recording: &str, next_id: i32) {

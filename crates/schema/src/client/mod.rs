@@ -25,10 +25,11 @@ mod transport;
 mod typed;
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 pub use milena_http::client::Method;
+use milena_support::lock;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -252,9 +253,4 @@ impl std::fmt::Debug for RegistryClient {
 fn typed<T: serde::de::DeserializeOwned>(response: Value) -> Result<T> {
     serde_json::from_value(response)
         .map_err(|error| Error::new(ErrorKind::Unavailable, format_args!("unexpected response from the schema registry: {error}")))
-}
-
-/// The guarded values are caches, which stay usable after a panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

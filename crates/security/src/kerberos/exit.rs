@@ -9,6 +9,8 @@ use std::ops::Deref;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use milena_support::lock;
+
 /// A call that takes longer is waiting for a KDC, which can take minutes.
 const WAIT: Duration = Duration::from_secs(1);
 
@@ -47,7 +49,7 @@ impl<T> Drop for Call<'_, T> {
 }
 
 fn calls() -> MutexGuard<'static, Calls> {
-    CALLS.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&CALLS)
 }
 
 /// Stops new calls, and returns whether the running ones have ended in time.

@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use milena_support::lock;
+
 use super::blocking::Threads;
 use super::library::{Context, Credential, Library, Name, NameKind, Status};
 use super::outages::Outages;
@@ -85,7 +87,7 @@ impl Initiator {
         let start = move || {
             // A login to the same host may have failed while this one waited for the thread.
             shared.outages.check(&host, Instant::now())?;
-            let mut tickets = shared.tickets.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tickets = lock(&shared.tickets);
             if shared.was_refused.swap(false, Ordering::Relaxed) {
                 tickets.renew_early();
             }

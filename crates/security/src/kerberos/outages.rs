@@ -1,8 +1,10 @@
 //! Remembers for which hosts the KDC could not be reached, so that their retries leave the thread to logins that have their tickets.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use milena_support::lock;
 
 use super::KerberosError;
 
@@ -18,14 +20,14 @@ pub(super) struct Outages(Mutex<BTreeMap<String, (Instant, KerberosError)>>);
 impl Outages {
     /// Repeats the last error for `host` during its pause.
     pub(super) fn check(&self, host: &str, now: Instant) -> Result<(), KerberosError> {
-        let hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let hosts = lock(&self.0);
         hosts.get(host).filter(|(until, _)| now < *until).map_or(Ok(()), |(_, error)| Err(error.clone()))
     }
 
     /// Starts a pause if `error` is an outage.
     pub(super) fn record(&self, host: &str, began: Instant, now: Instant, error: &KerberosError) {
         if error.is_transient() {
-            let mut hosts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut hosts = lock(&self.0);
             hosts.retain(|_, (until, _)| now < *until);
             hosts.insert(host.to_owned(), (now + ((now - began) * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE), error.clone()));
         }

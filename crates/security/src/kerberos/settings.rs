@@ -1,8 +1,9 @@
 //! Reads the JAAS entry of `Krb5LoginModule` and the `sasl.kerberos.*` options, and selects the process's `krb5.conf`.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use milena_config::security::KRB5_FILE;
+use milena_support::lock;
 
 use super::library::{self, Library, NameKind, Status, Usage};
 use crate::{ConfigError, Options, ReadFile, jaas};
@@ -132,7 +133,7 @@ pub(super) fn library(options: &Options, read: ReadFile<'_>) -> Result<&'static 
     let invalid = |reason: &dyn std::fmt::Display| ConfigError::new(KRB5_FILE, reason);
     // The library skips a missing file, and would continue with its defaults.
     options.file(KRB5_FILE, read)?;
-    let mut selected = SELECTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut selected = lock(&SELECTED);
     let new = match (options.get(KRB5_FILE), selected.as_deref()) {
         (Some(path), Some(current)) if path != current => {
             return Err(invalid(&format_args!("this process already uses {current}, and can use only one such file")));

@@ -1,9 +1,10 @@
 //! Obtains access tokens with a client secret, with a JWT assertion (KIP-1139, KIP-1258), or from a file.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use milena_support::lock;
 use serde_json::Value;
 
 use super::assertion::{self, Assertion};
@@ -95,7 +96,7 @@ impl TokenSource {
     /// Blocks unless a cached token is fresh enough. The login notes the server's answer in the verdicts.
     pub(crate) fn token(&self, now_ms: i64, read: ReadFile<'_>) -> Result<(Secret, Arc<Verdicts>), FetchError> {
         let Some(grant) = &self.grant else { return Ok((self.checked(self.endpoint.fetch(None, read)?.trim())?, Arc::default())) };
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.cached);
         let Some(valid) = cached.as_mut().filter(|cached| now_ms < cached.expires_at_ms) else {
             let fetched = self.parse(now_ms, &self.endpoint.with_retries(|| self.request(now_ms, grant, read))?)?;
             return Ok(cached.insert(fetched).lend());

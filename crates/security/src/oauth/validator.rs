@@ -1,8 +1,9 @@
 //! Validates JSON Web Tokens against a JSON Web Key Set. Only asymmetric signatures count, because a key set is public.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_config::property::boolean;
+use milena_support::lock;
 use serde_json::Value;
 
 use super::FetchError;
@@ -239,7 +240,7 @@ impl Validator {
     }
 
     fn key_set(&self) -> MutexGuard<'_, KeySet> {
-        self.key_set.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.key_set)
     }
 }
 

@@ -1,8 +1,10 @@
 //! The client side of SASL: credentials from the options, and one exchange with them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 #[cfg(feature = "scram")]
+use milena_support::lock;
+
 use super::scram;
 use super::{Mechanism, Nonce, SaslError, Verdicts, oauthbearer};
 use crate::oauth::{FetchError, TokenSource};
@@ -58,12 +60,12 @@ impl SharedToken {
     }
 
     pub fn replace(&self, token: &str) -> Result<(), ConfigError> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Self::new(token)?.get();
+        *lock(&self.0) = Self::new(token)?.get();
         Ok(())
     }
 
     fn get(&self) -> Secret {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 }
 
@@ -116,6 +118,7 @@ impl Credentials {
         };
         let (user, password) = (value("sasl.username", "username"), value("sasl.password", "password").map(Secret::new));
         Ok(Self(match mechanism {
+            Mechanism::Gssapi => return Err(ConfigError::new("sasl.mechanism", "GSSAPI (Kerberos) cannot be used here")),
             Mechanism::Plain => Kind::Plain { user: user?, password: password? },
             #[cfg(not(feature = "scram"))]
             Mechanism::Scram(_) => return Err(ConfigError::missing_feature("sasl.mechanism", mechanism, "scram")),

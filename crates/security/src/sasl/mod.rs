@@ -21,12 +21,13 @@ pub(crate) use self::verdicts::Verdicts;
 /// Unpredictable bytes that are used for one exchange.
 pub type Nonce = [u8; 24];
 
-/// The mechanisms other than GSSAPI, which is in [`crate::kerberos`].
+/// A SASL mechanism. [`crate::kerberos`] implements GSSAPI.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mechanism {
     Plain,
     Scram(Hash),
     OAuthBearer,
+    Gssapi,
 }
 
 /// The hash function of a SCRAM mechanism.
@@ -37,10 +38,7 @@ pub enum Hash {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}", match .0.as_str() {
-    "GSSAPI" => "GSSAPI (Kerberos) cannot be used here".to_owned(),
-    other => format!("`{other}` is not a supported mechanism; use GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"),
-})]
+#[error("`{0}` is not a supported mechanism; use GSSAPI, PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")]
 pub struct UnsupportedMechanism(String);
 
 /// Why an exchange fails. The messages may be sent to the peer.
@@ -69,6 +67,7 @@ impl Mechanism {
             Self::Scram(Hash::Sha256) => "SCRAM-SHA-256",
             Self::Scram(Hash::Sha512) => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
@@ -78,6 +77,7 @@ impl Mechanism {
             Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
             Self::Scram(_) => "org.apache.kafka.common.security.scram.ScramLoginModule",
             Self::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+            Self::Gssapi => "com.sun.security.auth.module.Krb5LoginModule",
         }
     }
 }
@@ -86,7 +86,7 @@ impl FromStr for Mechanism {
     type Err = UnsupportedMechanism;
 
     fn from_str(name: &str) -> Result<Self, UnsupportedMechanism> {
-        let all = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OAuthBearer];
+        let all = [Self::Plain, Self::Scram(Hash::Sha256), Self::Scram(Hash::Sha512), Self::OAuthBearer, Self::Gssapi];
         all.into_iter().find(|mechanism| mechanism.name() == name).ok_or_else(|| UnsupportedMechanism(name.to_owned()))
     }
 }

@@ -36,7 +36,7 @@ use self::revocation::Revocations;
 #[cfg(feature = "oauth")]
 pub(crate) use self::stores::private_key;
 use self::stores::trusted_certificates;
-pub use self::stores::{pem_certificates, system_certificates};
+pub use self::stores::{pem_certificates, pem_private_key, system_certificates};
 pub use self::stream::ClientStream;
 use self::trust::{ClientVerifier, ServerVerifier, Trust};
 use crate::{ConfigError, Options, ReadFile};

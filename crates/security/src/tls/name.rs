@@ -73,7 +73,7 @@ fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     if let Some((keyword, text)) = keyword.zip(text(attribute.attr_value())) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
-    let hex: String = attribute.attr_value().to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(attribute.attr_value().to_der_vec().ok()?);
     Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
 }
 

@@ -1,10 +1,9 @@
 //! Loads the certificate revocation lists of `milena.ssl.crl.location`: one in DER, or any number in PEM.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
+use milena_support::lock;
 use x509_parser::oid_registry::OID_X509_EXT_DELTA_CRL_INDICATOR;
 use x509_parser::prelude::{CertificateRevocationList, FromDer};
 
@@ -39,7 +38,7 @@ impl List {
         if !self.parsed.names_as_issuer(issuer) {
             return false;
         }
-        let verdicts = || self.verdicts.lock().unwrap_or_else(PoisonError::into_inner);
+        let verdicts = || lock(&self.verdicts);
         if let Some(verdict) = verdicts().get(issuer.der.as_ref()) {
             return *verdict;
         }
@@ -70,12 +69,10 @@ impl Revocations {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, ListError> {
-        let encoded: Vec<CertificateRevocationListDer<'_>> = match milena_config::decode_text(bytes) {
-            Ok(text) if text.contains("-----BEGIN X509 CRL-----") => {
-                CertificateRevocationListDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|_| ListError::Format)?
-            }
-            _ => vec![bytes.into()],
-        };
+        let mut encoded = super::stores::pem_contents(bytes, "X509 CRL").ok_or(ListError::Format)?;
+        if encoded.is_empty() {
+            encoded.push(bytes.to_vec());
+        }
         let (mut lists, mut expiries) = (Vec::new(), Vec::new());
         for der in &encoded {
             if der.len() > MAX_LIST_BYTES {

@@ -9,6 +9,7 @@ mod keystores;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use milena_config::encoding::decode_lossy;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -118,7 +119,7 @@ pub(crate) fn trusted_certificates(options: &Options, read: ReadFile<'_>) -> Res
 /// The private key in `bytes`, the contents of the file that `option` names: PEM, or only the base64 text of a PKCS #8 key.
 #[cfg(feature = "oauth")]
 pub(crate) fn private_key(option: &str, bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, ConfigError> {
-    let mut text = milena_config::decode_text(bytes).map_err(|error| ConfigError::new(option, error))?;
+    let mut text = decode_lossy(bytes).into_owned();
     if !text.contains("-----BEGIN ") {
         text = format!("-----BEGIN {}PRIVATE KEY-----{text}-----END ", if password.is_some() { "ENCRYPTED " } else { "" });
     }
@@ -137,10 +138,15 @@ pub fn system_certificates() -> Vec<CertificateDer<'static>> {
 
 /// The valid certificates of a PEM file; `None` if it is malformed or has none.
 pub fn pem_certificates(bytes: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let text = milena_config::decode_text(bytes).ok()?;
+    let text = decode_lossy(bytes);
     let mut trusted = open_pem(&text, &Passwords { store: None, key: None }, Purpose::Trust).ok()?.trusted;
     trusted.retain(|certificate| parse(certificate).is_some());
     Some(trusted).filter(|trusted| !trusted.is_empty())
+}
+
+/// The unencrypted private key of a PEM file.
+pub fn pem_private_key(bytes: &[u8]) -> Option<PrivateKeyDer<'static>> {
+    open_pem(&decode_lossy(bytes), &Passwords { store: None, key: None }, Purpose::Key).ok()?.key
 }
 
 fn check_type(options: &Options, option: &str) -> Result<(), ConfigError> {
@@ -169,20 +175,37 @@ fn open(bytes: &[u8], passwords: &Passwords<'_>, purpose: Purpose) -> Result<Con
     if bytes.starts_with(&JKS_MAGIC) {
         return open_jks(bytes, passwords, purpose);
     }
-    match milena_config::decode_text(bytes) {
-        Ok(text) if text.contains("-----BEGIN ") => open_pem(&text, passwords, purpose),
+    match decode_lossy(bytes) {
+        text if text.contains("-----BEGIN ") => open_pem(&text, passwords, purpose),
         _ if bytes.first() == Some(&DER_SEQUENCE) => open_pkcs12(bytes, passwords),
         _ => Err(StoreError::Format),
     }
 }
 
+/// The label and the base64 text of each block of a PEM file. `None` if one is incomplete. Text between the blocks is ignored.
+///
 /// Line breaks are optional, because properties files and environment variables lose them.
+fn pem_blocks(text: &str) -> Option<Vec<(&str, &str)>> {
+    let blocks = text.split("-----BEGIN ").skip(1).map(|block| {
+        let (label, rest) = block.split_once("-----")?;
+        Some((label, rest.split_once("-----END ")?.0))
+    });
+    blocks.collect()
+}
+
+fn der_of(body: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
+}
+
+/// The contents of the blocks with this label. `None` if the file is malformed.
+pub(super) fn pem_contents(bytes: &[u8], label: &str) -> Option<Vec<Vec<u8>>> {
+    pem_blocks(&decode_lossy(bytes))?.into_iter().filter(|(own, _)| *own == label).map(|(_, body)| der_of(body)).collect()
+}
+
 fn open_pem(text: &str, passwords: &Passwords<'_>, purpose: Purpose) -> Result<Contents, StoreError> {
     let mut contents = Contents::default();
-    for block in text.split("-----BEGIN ").skip(1) {
-        let (label, rest) = block.split_once("-----").ok_or(StoreError::Pem)?;
-        let (body, _) = rest.split_once("-----END ").ok_or(StoreError::Pem)?;
-        let der = || STANDARD.decode(body.split_whitespace().collect::<String>()).map_err(|_| StoreError::Pem);
+    for (label, body) in pem_blocks(text).ok_or(StoreError::Pem)? {
+        let der = || der_of(body).ok_or(StoreError::Pem);
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" => contents.chain.push(der()?.into()),
             _ if purpose == Purpose::Trust || contents.key.is_some() => {}

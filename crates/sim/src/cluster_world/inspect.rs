@@ -28,7 +28,7 @@ pub(super) struct PartitionState {
 
 /// Empty if the broker is not running.
 pub(super) fn partitions(cluster: &TestCluster, broker: i32) -> Vec<PartitionState> {
-    let Some(image) = cluster.inspect(broker, |server| server.broker().image()) else { return Vec::new() };
+    let Some(image) = cluster.inspect(broker, |server| server.broker().node.image()) else { return Vec::new() };
     let states = image.topics_with_held().flat_map(|topic| {
         topic.partitions.iter().map(|(index, partition)| PartitionState {
             log: format!("{}-{}", topic.directory, index.0),
@@ -44,7 +44,7 @@ pub(super) fn partitions(cluster: &TestCluster, broker: i32) -> Vec<PartitionSta
 
 /// The responses of leaders that a node could not decode since its start. 0 if it is not running.
 pub(super) fn invalid_responses(cluster: &TestCluster, node: i32) -> u64 {
-    cluster.inspect(node, |server| server.broker().metrics.replication_invalid_responses.get()).unwrap_or(0)
+    cluster.inspect(node, |server| server.broker().node.metrics.replication_invalid_responses.get()).unwrap_or(0)
 }
 
 /// Succeeds if all nodes run, all brokers agree, and every partition has a leader, a full ISR and no reassignment in progress.
@@ -63,7 +63,8 @@ pub(super) fn health(cluster: &TestCluster) -> Result<(), String> {
 
 /// Empty if the broker is not running.
 pub(super) fn balancer_state(cluster: &TestCluster, broker: i32) -> String {
-    let state = cluster.inspect(broker, |server| server.broker().image().configs(&ConfigResource::cluster())?.get(BALANCER_STATE).cloned());
+    let state =
+        cluster.inspect(broker, |server| server.broker().node.image().configs(&ConfigResource::cluster())?.get(BALANCER_STATE).cloned());
     state.flatten().unwrap_or_default()
 }
 
@@ -88,14 +89,15 @@ pub(super) fn folder_of(cluster: &TestCluster, node: i32, partition: Partition) 
 
 /// 0 if the broker has no such replica.
 pub(super) fn high_watermark(cluster: &TestCluster, broker: i32, (topic, index): (&str, i32)) -> i64 {
-    let view =
-        cluster.inspect(broker, |server| server.broker().partitions.hosted().by_name(topic)?.partition(PartitionIndex(index))?.view().ok());
+    let view = cluster.inspect(broker, |server| {
+        server.broker().replicas.partitions.hosted().by_name(topic)?.partition(PartitionIndex(index))?.view().ok()
+    });
     view.flatten().map_or(0, |view| view.high_watermark.get())
 }
 
 /// The IDs of the topics in one broker's metadata image.
 pub(super) fn topic_ids(cluster: &TestCluster, broker: i32) -> Vec<[u8; 16]> {
-    cluster.inspect(broker, |server| server.broker().image().topics().map(|topic| topic.id.0).collect()).unwrap_or_default()
+    cluster.inspect(broker, |server| server.broker().node.image().topics().map(|topic| topic.id.0).collect()).unwrap_or_default()
 }
 
 /// The records in a replica's segment files.

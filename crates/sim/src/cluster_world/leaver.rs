@@ -20,7 +20,9 @@ pub(super) async fn run(mut session: Session) {
 /// Deletes the option of every broker that has it, so that the ISRs can be whole again. A delayed request may set it again.
 pub(super) async fn unmark(cluster: &milena_testkit::TestCluster, session: &mut Session) {
     for broker in cluster.broker_ids() {
-        if cluster.inspect(broker, |server| server.broker().image().is_leaving_isr(milena_engine::types::BrokerId(broker))) == Some(true) {
+        if cluster.inspect(broker, |server| server.broker().node.image().is_leaving_isr(milena_engine::types::BrokerId(broker)))
+            == Some(true)
+        {
             session.call(broker, &marking(broker, false), 1, TIMEOUT).await;
         }
     }

@@ -39,7 +39,7 @@ pub(super) async fn prepare(cluster: &TestCluster, has_work_queues: bool) {
         let response = cluster.client(brokers[0]).await.call(&share::configure(group, &options), 1).await.expect("no faults yet");
         assert_eq!(response.responses[0].error_code, 0, "{response:?}");
     }
-    let offset = |id| cluster.inspect(id, |server| server.broker().image().offset());
+    let offset = |id| cluster.inspect(id, |server| server.broker().node.image().offset());
     let configured = offset(brokers[0]);
     cluster.wait_for("the groups' options", async || brokers.iter().all(|id| offset(*id) >= configured).then_some(())).await;
 }

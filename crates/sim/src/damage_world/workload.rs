@@ -137,8 +137,9 @@ async fn begin(cluster: &TestCluster) -> Option<Transactor> {
 }
 
 pub(super) fn log_start(cluster: &TestCluster, node: i32, topic: &str) -> Option<i64> {
-    cluster
-        .inspect(node, |server| Some(server.broker().partitions.hosted().by_name(topic)?.partition(PartitionIndex(0))?.log_start().get()))?
+    cluster.inspect(node, |server| {
+        Some(server.broker().replicas.partitions.hosted().by_name(topic)?.partition(PartitionIndex(0))?.log_start().get())
+    })?
 }
 
 /// What a `read_committed` consumer gets from `node`, up to `end`.
@@ -168,8 +169,9 @@ pub(super) async fn read(cluster: &TestCluster, node: i32, topic: &'static str, 
 /// The highest log end among the running replicas.
 pub(super) fn log_end(cluster: &TestCluster, topic: &str) -> i64 {
     let end = |node| {
-        cluster
-            .inspect(node, |server| Some(server.broker().partitions.hosted().by_name(topic)?.partition(PartitionIndex(0))?.log_end().get()))
+        cluster.inspect(node, |server| {
+            Some(server.broker().replicas.partitions.hosted().by_name(topic)?.partition(PartitionIndex(0))?.log_end().get())
+        })
     };
     cluster.broker_ids().into_iter().filter_map(|node| end(node).flatten()).max().unwrap_or(0)
 }

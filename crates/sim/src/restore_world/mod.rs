@@ -171,8 +171,7 @@ impl World {
             Err(refusal) if refusal.contains("is running") => {}
             other => self.violation("live_owner_is_kept", format!("{:?}", other.map(|it| it.verification.findings))),
         }
-        let mut options = RestoreOptions::default();
-        options.is_rehearsal = true;
+        let options = RestoreOptions { is_rehearsal: true, ..RestoreOptions::default() };
         let restored = match cluster.restore(options, false).await {
             Ok(restored) if is_success(&restored) => restored,
             other => {

@@ -156,8 +156,7 @@ async fn lose_everything(cluster: &mut TestCluster, model: &mut Model) {
     let stored_end = cluster.wait_for("a report", async || leader_state(cluster).await).await.stored_end;
     cluster.power_off(&cluster.ids()).await;
     let restored = TestCluster::builder().second_cluster().controllers(1).brokers(3).options(&OPTIONS).start().await;
-    let report = restored.storage(restored.broker_ids()[0], &StorageRequest::RestoreBackup { execute: true, topic: None }).await;
-    if let Some(refusal) = report.map_or(Some("no response".to_owned()), |report| report.refusal) {
+    if let Err(refusal) = restored.start_restore(Default::default()).await {
         return model.violation("restore_succeeds", refusal);
     }
     let end = restored.wait_for("the restore", async || leader_state(&restored).await).await.log_end;

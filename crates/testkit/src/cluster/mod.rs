@@ -17,7 +17,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use milena_broker::server::Server;
-use milena_broker::storage::{self, Format, Levels};
+use milena_broker::startup::format::{self as storage, Format, Levels};
 use milena_config::BrokerConfig;
 use milena_engine::metadata::METADATA_VERSION;
 use milena_os::Os;

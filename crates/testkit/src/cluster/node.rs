@@ -2,7 +2,7 @@
 #![expect(missing_docs, reason = "this file predates the lint")]
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use milena_broker::server::{self, Server, Stopped};
@@ -14,6 +14,7 @@ use milena_os::disk::Disk;
 use milena_os::disk::sim::{Faults, SimDisk};
 use milena_os::entropy::Entropy;
 use milena_os::net::{ListenOptions, Listener, Net};
+use milena_support::lock;
 use tokio::sync::{Notify, watch};
 
 use crate::process::Process;
@@ -167,7 +168,7 @@ async fn serve(config: BrokerConfig, os: Os, shared: &Shared) -> Status {
         },
         () = shared.stop.notified() => return Status::Down,
     };
-    let publish = |server| *shared.server.lock().unwrap_or_else(PoisonError::into_inner) = server;
+    let publish = |server| *lock(&shared.server) = server;
     publish(Arc::downgrade(&server));
     shared.status.send_replace(Status::Running);
     let failure = tokio::select! {

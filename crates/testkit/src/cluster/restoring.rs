@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use milena_admin::storage::restore::{self, Restored};
+use milena_admin::storage::verify::CallError;
 use milena_admin::storage::verify::{self, Brokers, Depth, Verification};
 use milena_admin::storage::{RestoreOptions, StorageReport, StorageRequest};
 
@@ -13,8 +14,8 @@ impl Brokers for TestCluster {
         Ok(self.broker_ids().into_iter().filter(|id| self.status(*id) == Status::Running).collect())
     }
 
-    async fn call(&self, broker: i32, request: &StorageRequest) -> Result<StorageReport, String> {
-        self.storage(broker, request).await.ok_or_else(|| "no response".to_owned())
+    async fn call(&self, broker: i32, request: &StorageRequest) -> Result<StorageReport, CallError> {
+        self.storage(broker, request).await.ok_or_else(|| CallError { message: "no response".to_owned(), is_denied: false })
     }
 
     async fn sleep(&self, duration: Duration) {
@@ -25,6 +26,13 @@ impl Brokers for TestCluster {
 }
 
 impl TestCluster {
+    /// As [`restore`](Self::restore), but it does not read the records back.
+    pub async fn start_restore(&self, options: RestoreOptions) -> Result<(), String> {
+        let preview = Box::pin(restore::preview(self, options)).await?;
+        Box::pin(restore::execute(self, preview, false)).await?;
+        restore::finish(self).await
+    }
+
     /// Restores the metadata and the records, and reads the records back. Groups, schemas and connectors are not reconciled.
     pub async fn restore(&self, options: RestoreOptions, allows_incomplete: bool) -> Result<Restored, String> {
         let preview = Box::pin(restore::preview(self, options)).await?;

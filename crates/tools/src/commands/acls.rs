@@ -7,7 +7,7 @@ use milena_client::admin::{Acl, AclFilter, AclOperation, AclPatternType, AclPerm
 use milena_support::CollectByInsert;
 use serde_json::json;
 
-use crate::acl_rules::{self, GROUP_DENIAL, Role, Rules, SILENT_CONTROLLER, operation};
+use crate::acl_rules::{self, GROUP_DENIAL, Role, Rules, operation};
 use crate::arguments::{ActionTable, Actions, Output, join};
 use crate::connect::ControllerConnection;
 use crate::context::Context;
@@ -99,7 +99,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     }
     let changes = arguments.changes()?;
     let admin = arguments.connection.admin(context).await?;
-    // A server that fails this request must still get the change, as it did from earlier releases.
+    // A server that fails this request must still get the change.
     let rules = Rules::of(&admin).await.unwrap_or(Rules { access: None, enforces_subnets: false });
     let asked = || changes.iter().flat_map(|(_, acls)| acls).filter(|_| arguments.add);
     if asked().any(|acl| rules.is_group_denial(acl)) {
@@ -118,9 +118,6 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         let before: BTreeSet<Acl> = before.into_iter().collect_by_insert();
         let after = if arguments.add { &before | &changed } else { &before - &changed };
         acl_rules::openings_and_closings(&before, &after).iter().for_each(|warning| context.warn(warning));
-    }
-    if asked().any(|acl| rules.is_first_subnet(acl)) && !acl_rules::has_begun_to_enforce_subnets(&admin).await {
-        context.warn(format!("{SILENT_CONTROLLER}; these ACLs match no client until you remove them and add them again"));
     }
     Ok(())
 }

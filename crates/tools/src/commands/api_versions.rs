@@ -58,6 +58,11 @@ fn name(key: i16) -> &'static str {
     ApiKey::from_i16(key).map_or("UNKNOWN", ApiKey::name)
 }
 
+fn usable_versions(key: ApiKey) -> (i16, i16) {
+    let (lowest, highest) = api::info(key).accepts;
+    (lowest, milena_client::wire::implemented_up_to(key, highest))
+}
+
 /// A line for each API that the broker reports, and for each broker API of Kafka 4.3 that it lacks.
 fn lines(versions: &Versions) -> Vec<String> {
     let expected = ApiKey::ALL.into_iter().filter(|key| api::info(*key).broker).map(ApiKey::code);
@@ -66,7 +71,7 @@ fn lines(versions: &Versions) -> Vec<String> {
         let Some((&lowest, &highest)) = versions.get(&key).map(|range| (range.start(), range.end())) else {
             return format!("\t{}({key}): UNSUPPORTED", name(key));
         };
-        let usable = match ApiKey::from_i16(key).map(|key| api::info(key).accepts) {
+        let usable = match ApiKey::from_i16(key).map(usable_versions) {
             Some((_, newest)) if newest < lowest => " [unusable: node too new]".to_owned(),
             Some((oldest, _)) if oldest > highest => " [unusable: node too old]".to_owned(),
             Some((_, newest)) => format!(" [usable: {}]", newest.min(highest)),

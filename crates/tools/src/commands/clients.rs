@@ -59,9 +59,9 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
 fn failure(error: Error) -> Failure {
     match error {
         Error::Client(error) => error.into(),
-        Error::Unsupported => Failure::Rejected(
-            "the brokers cannot tell who their clients are; that needs Milena 0.9.0 or later, not Apache Kafka".to_owned(),
-        ),
+        Error::Unsupported => {
+            Failure::Rejected("the brokers cannot tell who their clients are; that needs Milena, not Apache Kafka".to_owned())
+        }
         other => Failure::Rejected(format!("cannot list the clients: {other}")),
     }
 }

@@ -1,16 +1,16 @@
 //! `milena consumer-perf`, `kafka-consumer-perf-test`.
 
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Local};
 use milena_client::{Consumer, ConsumerConfig, RebalanceKind};
 
-use crate::arguments::{pair, renamed};
+use super::perf_flags::Flags;
+use crate::arguments::renamed;
 use crate::connect::{Connection, Settings, setup};
 use crate::context::Context;
-use crate::failure::{Failure, Result, usage};
+use crate::failure::{Failure, Result};
 use crate::progress;
 
 const COLUMNS: &str =
@@ -29,9 +29,6 @@ pub(crate) struct Arguments {
     /// Read the topics that match this regular expression.
     #[arg(long, value_name = "REGEX", group = "source")]
     include: Option<String>,
-    /// How many records to read.
-    #[arg(long, value_name = "COUNT")]
-    num_records: Option<u64>,
     /// The group to join [default: a new one].
     #[arg(long)]
     group: Option<String>,
@@ -41,33 +38,8 @@ pub(crate) struct Arguments {
     /// max.partition.fetch.bytes
     #[arg(long, value_name = "BYTES")]
     fetch_size: Option<u32>,
-    /// receive.buffer.bytes
-    #[arg(long, value_name = "BYTES")]
-    socket_buffer_size: Option<i32>,
-    /// A consumer option. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    command_property: Vec<(String, String)>,
-    /// Fail when no record has arrived for this long.
-    #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
-    timeout: u64,
-    /// Print a line for each interval instead of a summary.
-    #[arg(long)]
-    show_detailed_stats: bool,
-    /// The length of those intervals [default: 5000].
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
-    reporting_interval: Option<u64>,
-    /// The format of times, from yyyy, yy, MM, dd, HH, mm, ss, SSS, Z and 'quoted text'.
-    #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = strftime)]
-    date_format: String,
-    /// Omit the line with the column names.
-    #[arg(long)]
-    hide_header: bool,
-    #[arg(long, hide = true)]
-    messages: Option<u64>,
-    #[arg(long = "consumer.config", hide = true)]
-    consumer_config: Option<PathBuf>,
-    #[arg(long, hide = true)]
-    print_metrics: bool,
+    #[command(flatten)]
+    flags: Flags,
 }
 
 /// The totals at one moment.
@@ -83,15 +55,7 @@ struct Totals {
 type Rebalancing = Arc<Mutex<(Duration, Option<Instant>)>>;
 
 pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Result<()> {
-    if arguments.print_metrics {
-        return usage("--print-metrics is not supported: it prints the metrics of the Java client");
-    }
-    let Some(wanted) = renamed(context, ["--num-records", "--messages"], arguments.num_records, arguments.messages)? else {
-        return usage("--num-records is required");
-    };
-    if arguments.reporting_interval.is_some() && !arguments.show_detailed_stats {
-        context.warn("--reporting-interval has no effect without --show-detailed-stats");
-    }
+    let wanted = arguments.flags.wanted_records(context)?;
     let config = settings(&mut arguments, context)?.configure::<ConsumerConfig>(context).await?;
     let mut consumer = Consumer::new(config).map_err(setup)?;
     let rebalancing = track_rebalances(&mut consumer);
@@ -99,8 +63,8 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
         (Some(topic), _) => consumer.subscribe([topic.as_str()])?,
         (None, pattern) => consumer.subscribe_regex(pattern.as_deref().expect("the parser requires --topic or --include"))?,
     }
-    if !arguments.hide_header {
-        outln!(context, "{}, {COLUMNS}", if arguments.show_detailed_stats { "time, threadId" } else { "start.time, end.time" });
+    if !arguments.flags.hide_header {
+        outln!(context, "{}, {COLUMNS}", if arguments.flags.show_detailed_stats { "time, threadId" } else { "start.time, end.time" });
     }
     context.flush()?;
     let read = consume(&arguments, &mut consumer, wanted, &rebalancing, context).await;
@@ -108,19 +72,23 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     if read >= wanted {
         Ok(())
     } else {
-        Err(Failure::Partial(format!("read only {read} of {wanted} records; none arrived for {} ms (--timeout)", arguments.timeout)))
+        Err(Failure::Partial(format!("read only {read} of {wanted} records; none arrived for {} ms (--timeout)", arguments.flags.timeout)))
     }
 }
 
 fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings> {
     let connection = &mut arguments.connection;
-    connection.command_config =
-        renamed(context, ["--command-config", "--consumer.config"], connection.command_config.take(), arguments.consumer_config.take())?;
-    let mut settings = connection.settings(context, &arguments.command_property)?;
+    connection.command_config = renamed(
+        context,
+        ["--command-config", "--consumer.config"],
+        connection.command_config.take(),
+        arguments.flags.consumer_config.take(),
+    )?;
+    let mut settings = connection.settings(context, &arguments.flags.command_property)?;
     settings.set("group.id", arguments.group.as_ref());
     settings.set("auto.offset.reset", arguments.from_latest.then_some("latest"));
     settings.set("max.partition.fetch.bytes", arguments.fetch_size);
-    settings.set("receive.buffer.bytes", arguments.socket_buffer_size);
+    settings.set("receive.buffer.bytes", arguments.flags.socket_buffer_size);
     settings.set_default("group.id", format!("perf-consumer-{}", fastrand::u32(..)));
     settings.set_default("auto.offset.reset", "earliest");
     settings.set_default("client.id", "perf-consumer-client");
@@ -151,8 +119,8 @@ async fn consume(
     let bar = progress::bar(context, wanted, "records");
     let start = Totals { time: Local::now(), bytes: 0, records: 0, rebalancing: Duration::ZERO };
     let (mut totals, mut reported, mut last_record) = (start, start, Instant::now());
-    let interval_ms = arguments.reporting_interval.unwrap_or(5000);
-    while totals.records < wanted && last_record.elapsed() <= Duration::from_millis(arguments.timeout) {
+    let interval_ms = arguments.flags.reporting_interval.unwrap_or(5000);
+    while totals.records < wanted && last_record.elapsed() <= Duration::from_millis(arguments.flags.timeout) {
         let records = consumer.poll(POLL_TIMEOUT).await?;
         if !records.is_empty() {
             last_record = Instant::now();
@@ -162,21 +130,21 @@ async fn consume(
         totals.time = Local::now();
         totals.rebalancing = rebalancing.lock().expect("nothing panics under this lock").0;
         bar.set_position(totals.records);
-        if arguments.show_detailed_stats && (totals.time - reported.time).num_milliseconds().unsigned_abs() >= interval_ms {
+        if arguments.flags.show_detailed_stats && (totals.time - reported.time).num_milliseconds().unsigned_abs() >= interval_ms {
             bar.suspend(|| {
-                outln!(context, "{}, 0, {}", totals.time.format(&arguments.date_format), figures(&reported, &totals));
+                outln!(context, "{}, 0, {}", totals.time.format(&arguments.flags.date_format), figures(&reported, &totals));
                 context.flush()
             })?;
             reported = totals;
         }
     }
     drop(bar);
-    if !arguments.show_detailed_stats {
+    if !arguments.flags.show_detailed_stats {
         outln!(
             context,
             "{}, {}, {}",
-            start.time.format(&arguments.date_format),
-            totals.time.format(&arguments.date_format),
+            start.time.format(&arguments.flags.date_format),
+            totals.time.format(&arguments.flags.date_format),
             figures(&start, &totals)
         );
     }

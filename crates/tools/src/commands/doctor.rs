@@ -283,9 +283,7 @@ fn advice(problem: &Problem) -> &'static str {
         Problem::Kerberos(_) => {
             "Check krb5.conf, the keytab or ticket cache, and that the KDC has the principal SERVICE/HOST of this broker."
         }
-        Problem::Login(LoginError::Mechanism { .. } | LoginError::NoKerberos { .. }) => {
-            "Set sasl.mechanism to one that the listener offers."
-        }
+        Problem::Login(LoginError::Mechanism { .. }) => "Set sasl.mechanism to one that the listener offers.",
         Problem::Login(LoginError::NoSasl) => "Set security.protocol to PLAINTEXT or SSL, or use a SASL listener.",
         Problem::Login(_) => "Check the credentials. A SCRAM user needs a credential for this mechanism. The broker logs the reason.",
         Problem::Http | Problem::Malformed(_) => "The port belongs to another service. Use a port from the broker's `listeners` option.",

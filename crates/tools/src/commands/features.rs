@@ -123,7 +123,7 @@ pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &
         }
     };
     let admin = connection.admin(context).await?;
-    // Releases before 0.11.0 do not know this feature. That must not hold back the others.
+    // A static quorum refuses this feature. That must not hold back the others.
     if let Some(&level) = levels.get(KRAFT_VERSION).filter(|_| is_release_upgrade)
         && let Err(error) = admin.validate_features(&[FeatureUpdate::new(KRAFT_VERSION, level, kind)]).await
         && matches!(error.code(), Some(ErrorCode::InvalidUpdateVersion | ErrorCode::FeatureUpdateFailed))

@@ -33,6 +33,7 @@ pub(crate) mod leader_election;
 pub(crate) mod link;
 pub(crate) mod log_dirs;
 pub(crate) mod metadata_quorum;
+mod perf_flags;
 pub(crate) mod producer_perf;
 pub(crate) mod profile;
 pub(crate) mod reassign;

@@ -1,6 +1,5 @@
 //! `milena share-consumer-perf`, `kafka-share-consumer-perf-test`.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Local};
@@ -8,11 +7,11 @@ use milena_client::{ShareConsumer, ShareConsumerConfig, ShareRecord};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use super::consumer_perf::strftime;
-use crate::arguments::{pair, renamed};
+use super::perf_flags::Flags;
+use crate::arguments::renamed;
 use crate::connect::{Connection, Settings, setup};
 use crate::context::Context;
-use crate::failure::{Failure, Result, usage};
+use crate::failure::{Failure, Result};
 use crate::progress;
 
 const HEADER: &str = "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms";
@@ -28,9 +27,6 @@ pub(crate) struct Arguments {
     /// The topic to read.
     #[arg(long)]
     topic: String,
-    /// How many records to read and accept, in total.
-    #[arg(long, value_name = "COUNT")]
-    num_records: Option<u64>,
     /// The share group to join [default: perf-share-consumer].
     #[arg(long)]
     group: Option<String>,
@@ -40,36 +36,11 @@ pub(crate) struct Arguments {
     /// fetch.max.bytes
     #[arg(long, value_name = "BYTES")]
     fetch_size: Option<u32>,
-    /// receive.buffer.bytes
-    #[arg(long, value_name = "BYTES")]
-    socket_buffer_size: Option<i32>,
-    /// A share consumer option. May be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
-    command_property: Vec<(String, String)>,
-    /// Fail when no record has arrived for this long.
-    #[arg(long, value_name = "MS", default_value_t = 10_000, num_args = 0..=1, default_missing_value = "10000")]
-    timeout: u64,
-    /// Also print a line for each consumer and interval.
-    #[arg(long)]
-    show_detailed_stats: bool,
-    /// The length of those intervals [default: 5000].
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
-    reporting_interval: Option<u64>,
     /// Also print the totals of each consumer.
     #[arg(long)]
     show_consumer_stats: bool,
-    /// The format of times, from yyyy, yy, MM, dd, HH, mm, ss, SSS, Z and 'quoted text'.
-    #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS", value_parser = strftime)]
-    date_format: String,
-    /// Omit the line with the column names.
-    #[arg(long)]
-    hide_header: bool,
-    #[arg(long, hide = true)]
-    messages: Option<u64>,
-    #[arg(long = "consumer.config", hide = true)]
-    consumer_config: Option<PathBuf>,
-    #[arg(long, hide = true)]
-    print_metrics: bool,
+    #[command(flatten)]
+    flags: Flags,
 }
 
 /// The totals at one moment.
@@ -84,22 +55,14 @@ struct Totals {
 type Polled = (usize, u64, u64);
 
 pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Result<()> {
-    if arguments.print_metrics {
-        return usage("--print-metrics is not supported: it prints the metrics of the Java client");
-    }
-    let Some(wanted) = renamed(context, ["--num-records", "--messages"], arguments.num_records, arguments.messages)? else {
-        return usage("--num-records is required");
-    };
-    if arguments.reporting_interval.is_some() && !arguments.show_detailed_stats {
-        context.warn("--reporting-interval has no effect without --show-detailed-stats");
-    }
+    let wanted = arguments.flags.wanted_records(context)?;
     let settings = settings(&mut arguments, context)?;
     let config = settings.configure::<ShareConsumerConfig>(context).await?;
     let client_id = |index: usize| match (settings.get("client.id").unwrap_or_default(), arguments.threads) {
         (id, 1) => id.to_owned(),
         (id, _) => format!("{id}-{}", index + 1),
     };
-    if !arguments.hide_header {
+    if !arguments.flags.hide_header {
         outln!(context, "{HEADER}");
     }
     context.flush()?;
@@ -125,17 +88,21 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     if records >= wanted {
         return Ok(());
     }
-    Err(Failure::Partial(format!("read only {records} of {wanted} records; none arrived for {} ms (--timeout)", arguments.timeout)))
+    Err(Failure::Partial(format!("read only {records} of {wanted} records; none arrived for {} ms (--timeout)", arguments.flags.timeout)))
 }
 
 fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings> {
     let connection = &mut arguments.connection;
-    connection.command_config =
-        renamed(context, ["--command-config", "--consumer.config"], connection.command_config.take(), arguments.consumer_config.take())?;
-    let mut settings = connection.settings(context, &arguments.command_property)?;
+    connection.command_config = renamed(
+        context,
+        ["--command-config", "--consumer.config"],
+        connection.command_config.take(),
+        arguments.flags.consumer_config.take(),
+    )?;
+    let mut settings = connection.settings(context, &arguments.flags.command_property)?;
     settings.set("group.id", arguments.group.as_ref());
     settings.set("fetch.max.bytes", arguments.fetch_size);
-    settings.set("receive.buffer.bytes", arguments.socket_buffer_size);
+    settings.set("receive.buffer.bytes", arguments.flags.socket_buffer_size);
     settings.set_default("group.id", "perf-share-consumer");
     settings.set_default("client.id", "perf-share-consumer-client");
     Ok(settings)
@@ -177,11 +144,11 @@ async fn count(
     stop: watch::Sender<()>,
     context: &mut Context,
 ) -> Result<(Vec<Totals>, DateTime<Local>)> {
-    let (bar, interval_ms) = (progress::bar(context, wanted, "records"), arguments.reporting_interval.unwrap_or(5000));
+    let (bar, interval_ms) = (progress::bar(context, wanted, "records"), arguments.flags.reporting_interval.unwrap_or(5000));
     let mut each = vec![start; arguments.threads.into()];
     let (mut reported, mut read, mut last_record, mut stop) = (each.clone(), 0, Instant::now(), Some(stop));
     loop {
-        if read >= wanted || last_record.elapsed() > Duration::from_millis(arguments.timeout) {
+        if read >= wanted || last_record.elapsed() > Duration::from_millis(arguments.flags.timeout) {
             // Records that the consumers accept until they notice are still counted.
             drop(stop.take());
         }
@@ -193,7 +160,8 @@ async fn count(
         each[index] = Totals { time: Local::now(), bytes: each[index].bytes + bytes, records: each[index].records + records };
         (read, last_record) = (read + records, Instant::now());
         bar.set_position(read);
-        if arguments.show_detailed_stats && (each[index].time - reported[index].time).num_milliseconds().unsigned_abs() >= interval_ms {
+        if arguments.flags.show_detailed_stats && (each[index].time - reported[index].time).num_milliseconds().unsigned_abs() >= interval_ms
+        {
             bar.suspend(|| {
                 outln!(context, "{} for share consumer {}", figures(arguments, &reported[index], &each[index]), index + 1);
                 context.flush()
@@ -209,6 +177,6 @@ fn figures(arguments: &Arguments, from: &Totals, to: &Totals) -> String {
     let elapsed = (to.time - from.time).to_std().unwrap_or_default();
     let [mb_rate, rate] =
         [megabytes(to.bytes - from.bytes), (to.records - from.records) as f64].map(|it| it / elapsed.as_secs_f64().max(1e-6));
-    let [start, end] = [from, to].map(|totals| totals.time.format(&arguments.date_format));
+    let [start, end] = [from, to].map(|totals| totals.time.format(&arguments.flags.date_format));
     format!("{start}, {end}, {:.4}, {mb_rate:.4}, {rate:.4}, {}, {}", megabytes(to.bytes), to.records, elapsed.as_millis())
 }

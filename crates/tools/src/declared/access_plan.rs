@@ -16,9 +16,9 @@ use milena_support::CollectByInsert;
 use super::access::{DeclaredAccess, DeclaredPrincipal, Password};
 use super::access_state::{AccessState, quota_entity, user_of};
 use super::{DeclaredTopic, Purpose};
-use crate::acl_rules::{self, GROUP_DENIAL, Rules, SILENT_CONTROLLER};
+use crate::acl_rules::{self, GROUP_DENIAL, Rules};
 use crate::arguments::join;
-use crate::failure::{Result, rejected};
+use crate::failure::Result;
 use crate::table::printable;
 
 const DEFAULT_MECHANISM: &str = "SCRAM-SHA-512";
@@ -33,8 +33,6 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct AccessPlan<'a> {
     passwords: Vec<PasswordWrite<'a>>,
     new_acls: Vec<Acl>,
-    /// Those of `new_acls` that should make the cluster enforce subnets.
-    first_subnets: Vec<Acl>,
     removed_acls: Vec<Acl>,
     /// By principal. `None` removes a quota.
     quotas: BTreeMap<String, BTreeMap<String, Option<f64>>>,
@@ -149,10 +147,6 @@ impl<'a> AccessPlan<'a> {
         for acls in self.new_acls.chunks(ACLS_PER_REQUEST) {
             admin.try_create_acls(acls).await?.into_values().collect::<milena_client::Result<()>>()?;
         }
-        if !self.first_subnets.is_empty() && !acl_rules::has_begun_to_enforce_subnets(admin).await {
-            delete_acls(admin, &self.first_subnets).await?;
-            return rejected(format!("{SILENT_CONTROLLER}, so the ACLs with subnets were removed again"));
-        }
         let (of_removed_users, of_others): (Vec<_>, Vec<_>) =
             self.quotas.iter().partition(|(user, _)| self.removed_users.contains_key(*user));
         for (principal, quotas) in of_others {
@@ -219,7 +213,6 @@ impl<'a> AccessPlan<'a> {
             }
             problems.extend(rules.would_lack_effect(acl).map(|reason| format!("{origin}: this ACL would match no client: {reason}")));
             problems.extend(rules.is_group_denial(acl).then(|| format!("{origin}: {GROUP_DENIAL}")));
-            self.first_subnets.extend(rules.is_first_subnet(acl).then(|| acl.clone()));
             self.new_acls.push(acl.clone());
         }
         self.problems.extend(problems);
@@ -327,7 +320,7 @@ impl<'a> AccessPlan<'a> {
             let is_risky = |acl: &Acl| acl.permission == AclPermissionType::Deny || acl.resource.kind == AclResourceType::Cluster;
             if !self.removed_acls.is_empty() || self.new_acls.iter().any(is_risky) {
                 let cause = "this cluster does not say who the caller is, so a removal, a Deny or an ACL on the cluster could lock it out";
-                self.problems.push(format!("{}: {cause}; use `milena acls` for those, or Milena 0.10.0 or later", declared.origin));
+                self.problems.push(format!("{}: {cause}; use `milena acls` for those", declared.origin));
             }
             return;
         };

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use milena_config::encoding::decode_lossy;
+
 use super::{Declaration, DeclarationError, KEYS, ownership};
 
 const FILES_MAX: usize = 10_000;
@@ -91,11 +93,14 @@ fn is_declaration(path: &Path) -> io::Result<bool> {
     }
     let mut head = Vec::new();
     std::fs::File::open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
-    // This also drops a byte order mark, and the zeros of UTF-16.
-    head.retain(u8::is_ascii_graphic);
+    let head = decode_lossy(&head).replace(char::is_whitespace, "");
+    // The parser refuses UTF-16 without a mark, which must not be skipped either.
+    if head.contains('\0') {
+        return Ok(true);
+    }
     // A declaration that begins with a comment must be refused, and not skipped.
-    let start = head.windows(2).position(|pair| pair == b"{\"").unwrap_or(0);
-    Ok(KEYS.iter().any(|key| head[start..].starts_with(format!("{{\"{key}\":").as_bytes())))
+    let start = head.find("{\"").unwrap_or(0);
+    Ok(KEYS.iter().any(|key| head[start..].starts_with(&format!("{{\"{key}\":"))))
 }
 
 /// A pipe has no canonical path.

@@ -29,6 +29,7 @@ use std::io::Read;
 use std::path::Path;
 
 use milena_client::admin::NewTopic;
+use milena_config::encoding::{Comments, decode_with_comments};
 use milena_config::settings::Settings;
 use milena_config::topic_config::{self, TopicConfigError};
 
@@ -48,7 +49,6 @@ const REMOVED: [(&str, &str); 3] = [
 
 /// A topic that must exist.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeclaredTopic {
     pub name: String,
     /// Such as `topics.toml:12`.
@@ -97,7 +97,7 @@ impl Declaration {
         if read.map_err(|error| refuse(error.to_string()))? as u64 > FILE_BYTES_MAX {
             return Err(refuse(format!("the file is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20)));
         }
-        let mut declaration = parse(&source, &milena_config::decode_text(&bytes).map_err(|error| refuse(error.to_string()))?)?;
+        let mut declaration = parse(&source, &decode_with_comments(&bytes, Comments::Hash).map_err(|error| refuse(error.to_string()))?)?;
         let directory = path.parent().unwrap_or(Path::new(""));
         declaration.access.iter_mut().for_each(|access| access.start_paths_at(directory));
         declaration.schemas.values_mut().for_each(|schema| schema.start_paths_at(directory));

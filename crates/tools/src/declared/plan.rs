@@ -1,6 +1,7 @@
 //! Compares declared topics with a cluster, and makes the changes.
 
 use milena_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewTopic, TopicDescription};
+use milena_config::topic_config::collision_key;
 use milena_protocol::ErrorCode;
 
 use super::{DeclaredTopic, Purpose, normalized};
@@ -100,8 +101,8 @@ impl<'a> Plan<'a> {
             if let Some((factor, brokers)) = factor.zip(brokers).filter(|(factor, brokers)| factor > brokers) {
                 self.problems.push(topic.remark(format!("its replication factor {factor} is above the number of brokers, {brokers}")));
             }
-            let unified = topic.name.replace('.', "_");
-            if let Some(other) = taken.iter().find(|other| ***other != topic.name && other.replace('.', "_") == unified) {
+            let unified = collision_key(&topic.name);
+            if let Some(other) = taken.iter().find(|other| ***other != topic.name && collision_key(other) == unified) {
                 self.problems.push(topic.remark(format!("the name collides with {other}, because they differ only in `.` and `_`")));
             }
         }

@@ -10,6 +10,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use milena_config::encoding::Comments;
+
 use super::{Options, SERVERS, address};
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected, usage};
@@ -86,7 +88,7 @@ impl Store {
     /// `None` also if the directory is not accessible, as for a service that runs with another user's `HOME`.
     pub(crate) fn current(&self) -> Result<Option<String>> {
         let path = self.0.join(CURRENT);
-        let text = path.exists().then(|| files::text(&path)).transpose()?;
+        let text = path.exists().then(|| files::text_with_comments(&path, Comments::Hash)).transpose()?;
         Ok(text.map(|text| text.trim().to_owned()).filter(|name| !name.is_empty()))
     }
 

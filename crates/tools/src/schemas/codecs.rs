@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_config::encoding::Comments;
 use milena_schema::client::{RegistryClient, SchemaCodec};
 use milena_schema::wire::{Part, SchemaId};
 use milena_schema::{Definition, ErrorKind, Format, file};
@@ -94,7 +95,9 @@ pub(crate) fn definition(path: &Path, format: Option<Format>) -> Result<Definiti
         Some("json") => Some(Format::Json),
         _ => None,
     };
-    match files::text(path).and_then(|text| file::read(&text, format, usual).map_err(|error| files::invalid(path, error))) {
+    match files::text_with_comments(path, Comments::Slashes)
+        .and_then(|text| file::read(&text, format, usual).map_err(|error| files::invalid(path, error)))
+    {
         Err(_) if format.or(usual).is_none() => {
             usage(format!("cannot tell the type of the schema {}: expected .avsc, .proto or .json", path.display()))
         }

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_schema::client::{Method, RegistryClient};
+use milena_schema::comparison::{Comparison, effective_metadata};
 use milena_schema::level::Level;
 use milena_schema::{Definition, Policy, Reference, Referenced, Schema, cost};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::failure;
 use super::imports::{Destination, latest_version};
@@ -131,7 +132,7 @@ impl<'a> Forecast<'a> {
         let Config(config) = subjects::effective_config(self.client, subject)?;
         let level = self.level(subject)?;
         let policy = if config["compatibilityPolicy"] == "LENIENT" { Policy::Lenient } else { Policy::Strict };
-        let absolute = with_full_names(subject, definition.clone());
+        let mut absolute = with_full_names(subject, definition.clone());
         self.require_live(&absolute.references)?;
         let referenced = self.referenced(&absolute)?;
         let sources = referenced.sources();
@@ -140,21 +141,20 @@ impl<'a> Forecast<'a> {
             .and_then(|_| parse(definition.format, &definition.text, &sources));
         let new = parsed.map_err(|error| Failure::Rejected(format!("the schema is invalid: {error}")))?;
         let Some(latest) = live.last() else { return Ok(None) };
-        let group = new_group(&config, definition, &*self.definition(subject, *latest)?);
-        let mut remaining = level.compared_versions();
+        let settings = ["defaultMetadata", "overrideMetadata"].map(|name| serde_json::from_value(config[name].clone()).ok());
+        let inherited = self.definition(subject, *latest)?.metadata.clone();
+        absolute.metadata = effective_metadata(settings, absolute.metadata.take(), inherited);
+        let mut comparison = Comparison::new(level, policy, config["compatibilityGroup"].as_str(), &absolute);
         for number in live.iter().rev() {
-            if remaining == 0 {
+            if comparison.is_complete() {
                 break;
             }
             let stored = self.definition(subject, *number)?;
-            if group_in(&config, &json!(stored.metadata)) != group {
+            if !comparison.selects(&stored) {
                 continue;
             }
-            remaining -= 1;
-            let reasons = match Schema::parse_stored(stored.format, &stored.text, &self.referenced(&stored)?.sources()) {
-                Ok(old) => level.problems(&new, &old, *number, policy),
-                Err(error) => vec![format!("Version {number} cannot be compared; delete it, or use the level NONE. {error}")],
-            };
+            let old = Schema::parse_stored(stored.format, &stored.text, &self.referenced(&stored)?.sources());
+            let reasons = comparison.problems(&new, *number, old.as_ref());
             if !reasons.is_empty() {
                 return Ok(Some(reasons));
             }
@@ -221,15 +221,4 @@ fn with_full_names(subject: &str, mut definition: Definition) -> Definition {
         reference.subject = subjects::qualified(subject, &reference.subject);
     }
     definition
-}
-
-/// The value of the property that `compatibilityGroup` names. Only versions with the same value are compared.
-fn group_in(config: &Value, metadata: &Value) -> Option<String> {
-    metadata["properties"][config["compatibilityGroup"].as_str()?].as_str().map(str::to_owned)
-}
-
-/// The group of a new version, which inherits the metadata of `latest` unless it has its own.
-fn new_group(config: &Value, definition: &Definition, latest: &Definition) -> Option<String> {
-    let own = json!(definition.metadata.as_ref().or(latest.metadata.as_ref()));
-    [&config["overrideMetadata"], &own, &config["defaultMetadata"]].into_iter().find_map(|metadata| group_in(config, metadata))
 }

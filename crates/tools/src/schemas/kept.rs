@@ -1,12 +1,13 @@
 //! Names the schema of a decoded key or value in a JSON line, and encodes that line with the same schema again.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use milena_client::ConsumerRecord;
 use milena_schema::client::RegistryClient;
 use milena_schema::wire::{Part, SchemaId};
 use milena_schema::{Definition, Format, Schema};
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -122,6 +123,6 @@ impl KeptSchemas {
             let text = schema.resolved_text().unwrap_or_else(|| schema.normalized_text());
             Definition::new(schema.format(), text).guid().to_string().replace('-', "")
         };
-        self.fingerprints.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_insert_with(compute).clone()
+        lock(&self.fingerprints).entry(id).or_insert_with(compute).clone()
     }
 }

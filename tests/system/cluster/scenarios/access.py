@@ -6,7 +6,6 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Callable
 
 import rig
 from confluent_kafka import KafkaError, KafkaException, Producer
@@ -190,10 +189,9 @@ def access_subnets_and_groups(context: Context) -> None:
     subnets = user("app", limited.format("near", "127.0.0.0/8"), limited.format("far", "10.0.0.0/8"))
     down = site.cluster.broker_other_than_controller()
     down.stop()
-    site.apply(subnets, 1, "the ACLs with subnets were removed again")
+    site.apply(subnets, 0, f'{ALLOW_EVERYONE} no longer applies to the topic "near"')
     down.start()
     site.cluster.wait_until_healthy()
-    site.apply(subnets, 0, f'{ALLOW_EVERYONE} no longer applies to the topic "near"')
     site.wait_for_decisions({"near": True, "far": False, "open": True}, scram("app"))
     output = site.acl("--add --deny-principal User:* --deny-host 127.0.0.1/24 --topic near")
     check("warning" not in output, output)
@@ -285,48 +283,30 @@ def access_provider_faults(context: Context) -> None:
 
 
 def access_upgrade(context: Context) -> None:
-    """Subnets and groups that release 0.9.0 has stored stay without effect through an upgrade and a rollback."""
+    """A Deny on a subnet that the previous release has stored without effect is enforced after the upgrade, and after a rollback."""
     if not context.arguments.old_milena:
         raise Skipped("needs --old-milena")
     old = Milena(context.arguments.old_milena.resolve())
     site = Site(context, {}, old)
-    expected = {"denied-subnet": True, "allowed-subnet": False, "denied-group": True, "allowed-group": False}
-    site.apply("".join(f"[topics.{topic}]\n" for topic in expected))
-    site.acl("--add --allow-principal User:ann --topic denied- --resource-pattern-type prefixed")
-    denial = "--deny-principal User:* --deny-host 127.0.0.0/8 --topic denied-subnet"
-    grant = "--allow-principal User:ann --allow-host 127.0.0.0/8 --topic allowed-subnet"
-    for acl in (denial, grant, "--deny-principal Group:g --topic denied-group", "--allow-principal Group:g --topic allowed-group"):
-        site.acl(f"--add {acl}", 0, "matches no client")
-    login = site.token(sub="ann", groups=["g"])
-
-    def roll(program: Milena, after_each: Callable[[], object]) -> None:
+    site.apply("[topics.denied]\n[topics.open]\n")
+    site.acl("--add --allow-principal User:ann --topic denied --topic open")
+    login = site.token(sub="ann")
+    voter = site.cluster.nodes[3]
+    voter.stop()
+    site.acl("--add --deny-principal User:* --deny-host 127.0.0.0/8 --topic denied")
+    voter.start()
+    site.cluster.wait_until_healthy()
+    site.wait_for_decisions({"denied": True, "open": True}, login)
+    for program in (context.program, old):
         for node in site.cluster.nodes.values():
             node.stop()
             node.program = program
             node.start()
             site.cluster.wait_until_healthy()
-            site.cluster.restore_preferred_leaders()
-            after_each()
-
-    def is_unchanged() -> None:
-        # As a tool would that writes its ACLs again and again.
-        site.acl(f"--add {denial}")
-        decisions = {topic: site.writes(login, topic) for topic in expected}
-        check(decisions == expected, f"the decisions have changed to {decisions}")
-
-    roll(context.program, is_unchanged)
-    site.acl("--add --deny-principal User:* --deny-host 10.0.0.0/8 --topic other", 0, "remove all 2 of those ACLs")
-    check("3 ACLs without effect" in site.status() and "2 ACLs without effect" in site.status(), site.status())
-    roll(old, is_unchanged)
-    roll(context.program, lambda: None)
-    for acl in (denial, grant, "--topic other"):
-        site.acl(f"--remove {acl}")
-    wait_for("the removal", lambda: "does not enforce subnets" not in site.status())
-    for acl in (denial, grant):
-        site.acl(f"--add {acl}")
-    site.wait_for_decisions(expected | {"denied-subnet": False, "allowed-subnet": True}, login)
+        site.wait_for_decisions({"denied": False, "open": True}, login)
+        check("without effect" not in site.status(), site.status())
 
 
 SCENARIOS = {it.__name__: it for it in (access_teams, access_subnets_and_groups, access_provider_faults)}
-# It needs release 0.9.0, so it runs only when it is named.
+# It needs the previous release, so it runs only when it is named.
 ON_REQUEST = {"access_upgrade": access_upgrade}

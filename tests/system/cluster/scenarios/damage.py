@@ -1,11 +1,10 @@
 """Damaged files, a full disk, a lost majority and a rolling upgrade, with the commands that an operator uses for them."""
-import itertools
 import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 from rig.cluster import disks, wire
 from rig.cluster.fixture import new_cluster, running_cluster, start_workload
@@ -158,7 +157,7 @@ def lost_majority(context: Context) -> None:
 
 
 def rolling_upgrade(context: Context) -> None:
-    """A cluster of an earlier release is upgraded one node at a time, with a crash and a rollback on the way."""
+    """A cluster of the previous release is upgraded one node at a time, with crashes on the way, and then rolled back."""
     if not context.arguments.old_milena:
         raise Skipped("pass --old-milena")
     cluster, old = new_cluster(context), Milena(context.arguments.old_milena.resolve())
@@ -168,6 +167,7 @@ def rolling_upgrade(context: Context) -> None:
     workload = start_workload(context, cluster)
     new, (first, second, third) = context.program, cluster.nodes.values()
     steps = [(first, new, Node.stop), (first, old, Node.stop), (first, new, Node.kill), (second, new, Node.kill), (third, new, Node.stop)]
+    steps += [(node, old, Node.stop) for node in (first, second, third)]
     for node, program, end in steps:
         end(node)
         node.program = program
@@ -175,48 +175,11 @@ def rolling_upgrade(context: Context) -> None:
         workload.wait_until_recovered()
         cluster.restore_preferred_leaders()
         workload.wait_until_recovered()
-    cluster.program = new
     check("No damage remains" in run(cluster, "scrub"), "damage remains")
     workload.verify()
     for node in cluster.nodes.values():
         for event in ("_damaged", "replica_lost_records", "truncation_refused"):
             check(event not in node.log.read_text(), f"{node} logged {event}")
-
-
-def mixed_retention(context: Context) -> None:
-    """Retention and DeleteRecords free space on every replica, whichever release leads, and no node reports damage."""
-    if not context.arguments.old_milena:
-        raise Skipped("pass --old-milena")
-    cluster = new_cluster(context)
-    cluster.options |= {"log.retention.check.interval.ms": "500", "log.initial.task.delay.ms": "500", "log.segment.delete.delay.ms": "500"}
-    cluster.program = Milena(context.arguments.old_milena.resolve())
-    cluster.create_voters()
-    cluster.format_and_start()
-    clients, small = context.enter_context(Clients(cluster, SHORT_TIMEOUTS)), {"segment.bytes": str(1 << 20)}
-    topics = {"by-age": {"retention.ms": "2000"}, "by-size": {"retention.bytes": "100000"}, "by-request": {}}
-    for name, options in topics.items():
-        clients.create_topic(name, 3, 3, small | options)
-    producer, written = Producer(clients.options | {"enable.idempotence": True, "batch.num.messages": 1}), 0
-    for node in cluster.nodes.values():
-        node.kill()
-        node.program = cluster.program = context.program
-        node.start()
-        cluster.wait_until_healthy()
-        cluster.restore_preferred_leaders()
-        for name, index, _ in itertools.product(topics, range(3), range(30)):
-            producer.produce(name, bytes(100_000), partition=index)
-        check(producer.flush(TIMEOUT_SECONDS) == 0, "the records were not acknowledged")
-        written += 30
-        for deleted in clients.admin.delete_records([TopicPartition("by-request", index, written - 5) for index in range(3)]).values():
-            deleted.result()
-        folders = [replica.data / f"{name}-{index}" for replica in cluster.nodes.values() for name in topics for index in range(3)]
-        wait_for("old segments to be deleted", lambda f=folders, w=written: all(int(min(it.glob("*.log")).stem) > w - 25 for it in f))
-        report = subprocess.run(command(cluster, "scrub"), capture_output=True, text=True).stdout
-        check("No damage remains" in report and "Repaired" not in report, f"the scrub printed {report}")
-    for node in cluster.nodes.values():
-        for event in ("_damaged", "replica_lost_records", "replicas_differ", "log_start_ignored", "segment_files_inconsistent"):
-            check(event not in node.log.read_text(), f"{node} logged {event}")
-    check("No problems found" in status(cluster), status(cluster))
 
 
 SCENARIOS: dict[str, Callable[[Context], None]] = {
@@ -226,5 +189,4 @@ SCENARIOS: dict[str, Callable[[Context], None]] = {
     "full_disk": full_disk,
     "lost_majority": lost_majority,
     "rolling_upgrade": rolling_upgrade,
-    "mixed_retention": mixed_retention,
 }

@@ -24,7 +24,7 @@ from confluent_kafka import Producer
 from rig.cluster import launch
 from rig.cluster.fixture import new_cluster
 from rig.cluster.nodes import Milena
-from rig.cluster.support import TIMEOUT_SECONDS, Context, Failure, Skipped, check, wait_for
+from rig.cluster.support import TIMEOUT_SECONDS, Context, Failure, check, wait_for
 from rig.cluster.workload import Clients
 
 MODES = ("auto", "manual", "static", "joining")
@@ -282,21 +282,8 @@ def live_seek_sink(context: Context) -> None:
     wait_for("the line again", lambda: file.read_text() == "one\none\n")
 
 
-def live_seek_old_release(context: Context) -> None:
-    """The last release refuses a running group, and moves a stopped one."""
-    if not context.arguments.old_milena:
-        raise Skipped("needs --old-milena")
-    site = Site(context, Milena(context.arguments.old_milena.resolve()))
-    group = Group(site, python_consumers(site), "librdkafka", "auto")
-    site.tool(f"group seek {group.name} --live --topics {group.name}:0 --skip 0")
-    group.add_members(1)
-    site.tool(f"group seek {group.name} --live --to start", 1, "cannot move a running group")
-    group.wait_until_read(0)
-    check(0 not in group.seen("done", 0), "the record was not skipped")
-
-
 Scenarios = dict[str, Callable[[Context], None]]
 # They run only when they are named. `live_seek_clients` needs Go, Java and Node.js.
 SCENARIOS: Scenarios = {
-    it.__name__: it for it in (live_seek_python, live_seek_clients, live_seek_lost_coordinator, live_seek_sink, live_seek_old_release)
+    it.__name__: it for it in (live_seek_python, live_seek_clients, live_seek_lost_coordinator, live_seek_sink)
 }

@@ -27,7 +27,6 @@ from scenarios import (
     overload,
     queues,
     quiet,
-    releases,
     restarts,
     restoring,
     retries,
@@ -234,7 +233,7 @@ FAULT_SCENARIOS: Scenarios = {
 # The release check records each part by itself, so that a repair reruns only that part.
 PARTS: dict[str, Scenarios] = {
     "faults": FAULT_SCENARIOS,
-    "operations": operations.SCENARIOS | restarts.SCENARIOS | releases.SCENARIOS | access.SCENARIOS | sweeps.SCENARIOS | quiet.SCENARIOS,
+    "operations": operations.SCENARIOS | restarts.SCENARIOS | access.SCENARIOS | sweeps.SCENARIOS | quiet.SCENARIOS,
     "monitoring": alerts.SCENARIOS | diagnosis.SCENARIOS | lag.SCENARIOS | queues.SCENARIOS | work_queues.SCENARIOS,
     "storage": tiering.SCENARIOS | tiered_history.SCENARIOS | store_route.SCENARIOS | restoring.SCENARIOS | held.SCENARIOS,
     "load": balancing.SCENARIOS | overload.SCENARIOS | volume_scenarios.SCENARIOS,

@@ -44,10 +44,10 @@ const REMEMBERED: usize = 3;
 /// With `None`, the broker adjusts the threshold.
 const BYPASS_BYTES: [Option<u32>; 5] = [Some(120_000), None, Some(2_000_000_000), Some(120_000), Some(1)];
 const EXTRA_CUTS: u32 = 20;
-const LOG_SWITCHES: &str = "log.level=warn,milena_broker::journal=info,milena_broker::partition::durable=debug\n";
+const LOG_SWITCHES: &str = "log.level=warn,milena_broker::replica::journal=info,milena_broker::replica::partition::durable=debug\n";
 
 /// Journal and segments come round several times in a round, and so do checkpoints.
-pub(super) const SMALL: &str = "log.level=warn,milena_broker::journal=info\nmilena.journal.bytes=8388608\nlog.segment.bytes=1048576\n\
+pub(super) const SMALL: &str = "log.level=warn,milena_broker::replica::journal=info\nmilena.journal.bytes=8388608\nlog.segment.bytes=1048576\n\
                                 log.index.size.max.bytes=65536\nlog.flush.offset.checkpoint.interval.ms=200\n";
 
 pub(super) fn power_cut(setting: &Setting) -> Result<Outcome> {

@@ -6,7 +6,6 @@ pub mod decode;
 pub mod encode;
 pub mod json;
 pub mod message;
-pub mod newer;
 pub mod records;
 pub mod tool_json;
 pub mod types;
@@ -33,7 +32,6 @@ pub fn all(facts: &Facts) -> Vec<Generated> {
         }
     }
     out.push(Generated { path: "src/messages/mod.rs".to_owned(), text: messages_mod(&modules) });
-    out.extend(newer::files(&facts.kafka_4_4));
     out.extend(records::files(&facts.records));
     out.push(Generated { path: "src/api.rs".to_owned(), text: api::file(facts) });
     out.push(Generated { path: "src/any.rs".to_owned(), text: api::any_file(facts) });

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use milena_admin::access::{Access, TOPICS_PER_REQUEST};
-use milena_admin::health::AclsWithoutEffect;
 use milena_config::acl::NoEffect;
 use milena_config::settings::Settings;
 use milena_protocol::ErrorCode;
+use milena_reports::access::{Access, TOPICS_PER_REQUEST};
+use milena_reports::health::AclsWithoutEffect;
 use milena_security::jaas;
 
 use super::{Operation, Resource, are_acls_loaded};
@@ -17,10 +17,8 @@ use crate::runtime::refusal::Refusal;
 const EXAMPLES_MAX: usize = 5;
 
 pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
-    let image = context.node.image();
     let security = &context.node.cluster.security;
-    let mut access = Access::default();
-    access.principal = context.principal().to_string();
+    let mut access = Access { principal: context.principal().to_string(), ..Access::default() };
     access.groups.clone_from(&context.principal().login.groups);
     access.address = Some(context.facts.peer.ip().to_canonical());
     access.is_unrestricted = context.subject().is_none();
@@ -29,9 +27,8 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
     for (_, listener) in security.listeners() {
         access.mechanisms.extend(listener.mechanisms.iter().map(|offer| offer.mechanism.to_owned()));
     }
-    access.enforces_subnets = image.acls().enforces_subnets();
+    access.enforces_subnets = true;
     if context.allows_silently(Operation::Describe, Resource::CLUSTER) {
-        access.subnet_obstacle = image.subnet_obstacle().map(|obstacle| obstacle.to_string());
         access.super_users = context.broker.access.config.iter().flat_map(|config| &config.super_users).cloned().collect();
         let users = security.scram_users().into_iter().chain(service_users(&context.node.config.settings));
         access.node_logins = users.map(|user| format!("User:{user}")).collect();
@@ -79,9 +76,11 @@ pub(crate) fn acls_without_effect(broker: &Broker) -> Vec<AclsWithoutEffect> {
     for (acl, reason) in image.acls().without_effect(node.cluster.security.has_groups()) {
         let index = found.iter().position(|(known, _)| *known == reason).unwrap_or(found.len());
         if index == found.len() {
-            let mut acls = AclsWithoutEffect::default();
-            acls.reason = reason.to_string();
-            acls.remedy = remedy(reason, broker.access.allows_without_acl());
+            let acls = AclsWithoutEffect {
+                reason: reason.to_string(),
+                remedy: remedy(reason, broker.access.allows_without_acl()),
+                ..AclsWithoutEffect::default()
+            };
             found.push((reason, acls));
         }
         let (_, acls) = &mut found[index];
@@ -95,9 +94,6 @@ pub(crate) fn acls_without_effect(broker: &Broker) -> Vec<AclsWithoutEffect> {
 
 fn remedy(reason: NoEffect, allows_without_acl: bool) -> String {
     let action = match reason {
-        NoEffect::SubnetsOff => {
-            "Once every node runs 0.10.0 or later, remove every ACL that has a subnet, and then add those that you still want."
-        }
         NoEffect::GroupsOff => "Set milena.oauth.groups.claim.name on the OAuth listener of every broker, or remove these ACLs.",
         _ => "Add corrected ACLs, and remove these.",
     };

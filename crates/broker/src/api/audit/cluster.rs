@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::audit::{Activity, Change, HIDDEN, Resource};
 use milena_config::broker::AUDIT_ENABLE;
 use milena_engine::metadata::{ConfigKind, ConfigResource, Image};
 use milena_protocol::Uuid;
@@ -18,6 +17,7 @@ use milena_protocol::messages::unregister_broker_request::UnregisterBrokerReques
 use milena_protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use milena_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use milena_protocol::messages::update_features_response::UpdateFeaturesResponse;
+use milena_reports::audit::{Activity, Change, HIDDEN, Resource};
 use milena_support::CollectByInsert;
 use serde_json::{Map, Value, json};
 

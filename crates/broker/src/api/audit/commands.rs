@@ -1,8 +1,8 @@
 //! The audit events of Milena's storage and link commands, which arrive in a tagged field of DescribeLogDirs.
 
-use milena_admin::audit::{Activity, Change, Outcome, Resource};
-use milena_admin::link::{LinkRequest, LinkResponse, REQUEST_PREFIX};
-use milena_admin::storage::{StorageReport, StorageRequest};
+use milena_reports::audit::{Activity, Change, Outcome, Resource};
+use milena_reports::link::{LinkRequest, LinkResponse, REQUEST_PREFIX};
+use milena_reports::storage::{StorageReport, StorageRequest};
 use serde_json::Value;
 
 use crate::api::context::Context;

@@ -1,14 +1,14 @@
 //! The audit events of the requests that delete groups or change their offsets from outside.
 
-use milena_admin::audit::{Activity, Change, Resource};
-use milena_protocol::kafka_4_4::delete_groups_request::DeleteGroupsRequest;
-use milena_protocol::kafka_4_4::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use milena_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use milena_protocol::messages::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use milena_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use milena_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
 use milena_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use milena_protocol::messages::offset_delete_response::OffsetDeleteResponse;
+use milena_reports::audit::{Activity, Change, Resource};
 use serde_json::json;
 
 use super::{Audited, conclude_by_name, outcome, partition_name};

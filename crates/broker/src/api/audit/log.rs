@@ -5,8 +5,8 @@
 use std::fmt::Write;
 use std::hash::Hash;
 
-use milena_admin::audit::{Change, HIDDEN, Outcome, Resource};
 use milena_engine::types::Monotonic;
+use milena_reports::audit::{Change, HIDDEN, Outcome, Resource};
 use milena_support::Limiter;
 use serde_json::Value;
 

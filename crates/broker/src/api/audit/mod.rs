@@ -14,8 +14,8 @@ mod topics;
 
 use std::collections::BTreeMap;
 
-use milena_admin::audit::{Change, Outcome};
 use milena_protocol::ErrorCode;
+use milena_reports::audit::{Change, Outcome};
 
 pub(crate) use self::log::ChangeLog;
 use super::context::Context;

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_admin::audit::{Activity, Change, Resource};
 use milena_engine::group::CommitPartition;
 use milena_engine::types::{Monotonic, Offset, PartitionIndex};
+use milena_reports::audit::{Activity, Change, Resource};
+use milena_support::lock;
 use serde_json::{Map, Value};
 
 use super::partition_name;
@@ -38,7 +39,7 @@ struct Series {
 
 impl<const LINES: u8, const SUBJECTS: usize> OutsideCommits<LINES, SUBJECTS> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Series>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Notes a commit. Returns whether its series has had all its lines.

@@ -1,6 +1,5 @@
 //! The audit events of the requests that change ACLs, credentials, tokens and quotas. Passwords, salts and HMACs are never recorded.
 
-use milena_admin::audit::{Activity, Change, Resource};
 use milena_engine::metadata::{Image, QuotaEntity, QuotaPart};
 use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};
 use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntryData};
@@ -17,6 +16,7 @@ use milena_protocol::messages::expire_delegation_token_request::ExpireDelegation
 use milena_protocol::messages::expire_delegation_token_response::ExpireDelegationTokenResponse;
 use milena_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use milena_protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
+use milena_reports::audit::{Activity, Change, Resource};
 use serde_json::{Map, Value, json};
 
 use super::{Audited, conclude_by_name, conclude_in_order, outcome};

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use milena_admin::audit::{Activity, Change, Resource};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::Uuid;
@@ -23,6 +22,7 @@ use milena_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use milena_protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use milena_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use milena_protocol::messages::write_txn_markers_response::WriteTxnMarkersResponse;
+use milena_reports::audit::{Activity, Change, Resource};
 use serde_json::{Map, Value, json};
 
 use super::{Audited, conclude_by_name, outcome, partition_name};

@@ -169,7 +169,7 @@ impl From<DeleteTopicError> for Refusal {
         let code = match &error {
             DeleteTopicError::UnknownName { .. } => ErrorCode::UnknownTopicOrPartition,
             DeleteTopicError::UnknownId { .. } => ErrorCode::UnknownTopicId,
-            DeleteTopicError::Protected(_) | DeleteTopicError::Gate(_) => ErrorCode::PolicyViolation,
+            DeleteTopicError::Protected(_) => ErrorCode::PolicyViolation,
             DeleteTopicError::Disabled => ErrorCode::TopicDeletionDisabled,
             DeleteTopicError::NamedTwice | DeleteTopicError::NamedBothWays { .. } => ErrorCode::InvalidRequest,
         };

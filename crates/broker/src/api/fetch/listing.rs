@@ -1,6 +1,6 @@
 //! Makes the list of a fetch's partitions, from the request or from its session.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::Guard;
 use milena_engine::replica::fetch_session::{
@@ -10,6 +10,7 @@ use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId};
 use milena_protocol::messages::fetch_request::{FetchPartitionView, FetchRequestView};
 use milena_protocol::messages::fetch_response::PartitionData;
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::lock;
 
 use super::{Found, Item, KEEP_PARTITIONS, PendingFetch, replica_id};
 use crate::api::context::Broker;
@@ -35,7 +36,7 @@ pub(super) fn open_session(
         partitions: request.topics.iter().map(|topic| topic.partitions.len()).sum(),
         fresh: SessionId(i32::from_be_bytes(fresh) & i32::MAX),
     };
-    broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).open(now, ask)
+    lock(&broker.fetch_sessions).open(now, ask)
 }
 
 pub(super) fn session_error(error: SessionError) -> ErrorCode {
@@ -62,7 +63,7 @@ pub(super) fn list(
         Opening::Sessionless => list_asked(&mut pending.items, request, &finder, key),
         Opening::New(mut session) | Opening::Continued(mut session) => {
             if let Err(error) = change(&mut session, request, key) {
-                broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
+                lock(&broker.fetch_sessions).drop_session(session.id());
                 if session.is_incremental() {
                     return Err(error);
                 }

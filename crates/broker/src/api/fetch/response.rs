@@ -1,6 +1,6 @@
 //! Makes the response to a settled fetch, and counts it in the quotas and metrics.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use milena_config::throttle::Throttle as Side;
 use milena_engine::log;
@@ -10,6 +10,7 @@ use milena_engine::types::{BrokerId, Offset, TopicId, Waiter};
 use milena_protocol::api::{self as wire, ApiKey};
 use milena_protocol::messages::fetch_response::{AbortedTransaction, EpochEndOffset, FetchResponse, PartitionData};
 use milena_protocol::{EncodeError, ErrorCode, Records, Uuid, extensions};
+use milena_support::lock;
 
 use super::reading::unpark;
 use super::{Found, IdlePartitions, Item, PendingFetch, Scratch, deny_unreadable, replicas, route, tiered};
@@ -61,7 +62,7 @@ pub(crate) fn finish(
         fill(&broker.replicas, &mut pending, scratch, output);
     } else if let Some(session) = pending.session.take_if(|session| !session.is_incremental()) {
         // A session begins with a response that has every partition. The client opens a new one.
-        broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).drop_session(session.id());
+        lock(&broker.fetch_sessions).drop_session(session.id());
     }
     *idle = pending.idle.take();
     let knows_pipelining = pending.follower.is_some_and(|follower| follower.mode.is_some());
@@ -78,7 +79,7 @@ pub(crate) fn finish(
         replicas::add_leader_hints(&broker.node, facts, &mut scratch.response);
     }
     if let Some(session) = pending.session.take() {
-        let mut sessions = broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = lock(&broker.fetch_sessions);
         scratch.response.session_id = sessions.put_back(session).0;
     }
     let encoded = scratch.response.encode(output.encoder(), reply.version);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use milena_engine::quota::{Bucket, QuotaKind, Sharing};
 use milena_engine::types::Monotonic;
+use milena_support::lock;
 
 /// The most buckets that the client ids of one user create, or that addresses do. Further ones share a bucket of each kind.
 const BUCKETS_MAX: usize = 16_384;
@@ -62,7 +63,7 @@ impl Buckets {
         owner: Owner,
         new: impl FnOnce() -> Bucket,
     ) -> Arc<Mutex<Bucket>> {
-        let mut table = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = lock(&self.0);
         if now >= table.next_sweep {
             table.sweep(now);
         }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milena_admin::storage::{RestoreOptions, StorageReport, StorageRequest};
 use milena_protocol::ErrorCode;
+use milena_reports::storage::{StorageReport, StorageRequest};
 
 use crate::api::context::Context;
 use crate::maintenance::tiering::refusal::Refused;
@@ -23,16 +23,6 @@ pub(super) async fn handle(context: &Context<'_>, request: StorageRequest) -> Re
     let principal = context.principal();
     let result = match request {
         StorageRequest::DescribeBackup { options } => with_retries(tier, || describe::describe(tier, &options)).await.map(Some),
-        StorageRequest::RestoreBackup { execute, topic } => {
-            let mut options = RestoreOptions::default();
-            options.topic = topic;
-            if execute {
-                tracing::warn!(topic = options.topic, %principal, "cluster_restore_requested");
-                Box::pin(restore::restore_unattended(tier, options)).await.map(Some)
-            } else {
-                restore::restorable(tier, &options).await.map(|plan| Some(plan.report))
-            }
-        }
         StorageRequest::Restore { options } => {
             let restored = with_retries(tier, || restore::restore(tier, &options)).await;
             // A client asks again and again while it waits for the owner to fall silent.

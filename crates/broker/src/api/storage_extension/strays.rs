@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use milena_admin::storage::{StorageReport, StrayReport};
 use milena_engine::metadata::RestoreTopic;
 use milena_engine::types::{PartitionIndex, TopicId};
 use milena_protocol::Uuid;
+use milena_reports::storage::{StorageReport, StrayReport};
 
 use crate::replica::Replicas;
 use crate::replica::log_dirs::strays::StrayLog;
@@ -49,7 +49,5 @@ fn path_of(replicas: &Replicas, stray: &StrayLog) -> String {
 }
 
 fn report_of(result: Result<(), String>) -> StorageReport {
-    let mut report = StorageReport::default();
-    report.refusal = result.err();
-    report
+    StorageReport { refusal: result.err(), ..StorageReport::default() }
 }

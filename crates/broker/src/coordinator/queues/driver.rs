@@ -80,11 +80,6 @@ impl Coordinator {
         let Stored { state_epoch, mut start, changes, .. } = self.persist(replicas, queue, read).await?;
         let (config, log_end) = (queue.config(&replicas.node), queue.partition.log_end());
         let state_end = changes.last().map_or(start, |change| change.span.end());
-        if let Some(offset) = reused_from.filter(|offset| state_end > *offset) {
-            let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());
-            let hint = "the share coordinator runs an earlier release; reset the group to this offset";
-            tracing::error!(?group, topic, partition, offset = offset.get(), hint, "share_state_not_rewound");
-        }
         if state_end > log_end {
             // The log has lost records, or the offsets were reset beyond its end. New records at finished offsets are not delivered.
             let (group, topic, partition) = (queue.key.group.as_str(), &*queue.partition.topic, queue.key.partition.get());

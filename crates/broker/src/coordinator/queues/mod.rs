@@ -23,7 +23,7 @@ pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use milena_config::group_config::ShareConfig;
 use milena_engine::group::GroupId;
@@ -31,6 +31,7 @@ use milena_engine::metadata::ConfigResource;
 use milena_engine::share::ShareKey;
 use milena_engine::types::Monotonic;
 use milena_protocol::ErrorCode;
+use milena_support::lock;
 
 pub(crate) use self::queue::{Attachment, Queue};
 pub(crate) use self::read::{DECOMPRESSED_MAX, ask};
@@ -128,7 +129,7 @@ impl Queues {
     }
 
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.table)
     }
 }
 

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use milena_config::broker::GROUP_SHARE_MAX_SHARE_SESSIONS;
 use milena_engine::group::{GroupId, MemberId};
 use milena_engine::share::{Holding, ShareKey, Window};
 use milena_engine::types::{Monotonic, PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
+use milena_support::lock;
 
 use super::fetch::Part;
 use super::{Attachment, ConnectionId, Queue, Queues};
@@ -125,7 +126,7 @@ impl Sessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Open>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 }
 
@@ -207,10 +208,10 @@ impl Session {
     }
 
     fn lock_work(&self) -> MutexGuard<'_, Work> {
-        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.work)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Option<Arc<Attachment>>>> {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.partitions)
     }
 }

@@ -26,7 +26,7 @@ pub mod pass;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_config::CleanerConfig;
@@ -35,6 +35,7 @@ use milena_engine::log::compact::{Candidate, KeyMemory, Plan, Unclean};
 use milena_engine::log::reserve::Pressure;
 use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId};
 use milena_os::thread::{JobLost, Worker};
+use milena_support::lock;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use self::pass::{Pass, PassError, Progress};
@@ -146,7 +147,7 @@ impl Cleaner {
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared)
     }
 }
 

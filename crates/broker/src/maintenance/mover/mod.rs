@@ -28,7 +28,7 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_engine::log::FileKind;
@@ -36,6 +36,7 @@ use milena_engine::log::relocate::Relocation;
 use milena_engine::metadata::{AssignDirectories, DirectoryId, LoseDirectories};
 use milena_engine::types::{Monotonic, Offset, PartitionIndex, TopicId};
 use milena_os::thread::{JobLost, Worker};
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use self::copy::{Arrival, Turned};
@@ -200,10 +201,6 @@ impl Mover {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Finds the moves that an earlier life has begun, before anybody asks for others. They go on once there are threads.

@@ -3,13 +3,13 @@
 //! The live broker with the lowest ID also maintains the metadata backup (`backup`).
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use milena_engine::metadata::Image;
 use milena_engine::tier::names;
 use milena_engine::types::{Monotonic, TopicId};
 use milena_support::Backoff;
+use milena_support::lock;
 
 use super::Tiering;
 use super::backup::{self, Backups};
@@ -81,7 +81,7 @@ impl Rounds {
             watch_owner(tier).await?;
         }
         if tier.node.monotonic() >= self.listing_due_at {
-            *tiering.stored_topics.lock().unwrap_or_else(PoisonError::into_inner) = list_topics(tier, names::TOPICS).await?;
+            *lock(&tiering.stored_topics) = list_topics(tier, names::TOPICS).await?;
             self.listing_due_at = tier.node.monotonic() + LISTING_INTERVAL;
         }
         maintained

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use milena_admin::storage::{BackupPartition, BackupReport, BackupTopic, OwnerState, RestoreOptions};
 use milena_config::TopicConfig;
 use milena_config::broker::TIER_BACKUP_ENABLE;
 use milena_engine::journal::Key;
@@ -12,6 +11,7 @@ use milena_engine::tier::owner::{Claim, Standing, standing};
 use milena_engine::tier::report::{Liveness, ReportedPartition, Reports};
 use milena_engine::tier::{Mode, names};
 use milena_engine::types::{BrokerId, Timestamp, TopicId};
+use milena_reports::storage::{BackupPartition, BackupReport, BackupTopic, OwnerState, RestoreOptions};
 use milena_support::CollectByInsert;
 
 use super::backup;

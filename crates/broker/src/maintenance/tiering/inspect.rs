@@ -1,10 +1,10 @@
 //! Verifies one page of a partition's objects on request. The partition need not belong to this cluster.
 
 use futures_util::{StreamExt, stream};
-use milena_admin::storage::{StoredPage, StoredPosition};
 use milena_engine::journal::Key;
 use milena_engine::tier::{Kind, Manifest, SegmentId, names};
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
+use milena_reports::storage::{StoredPage, StoredPosition};
 
 use crate::replica::Replicas;
 use crate::replica::tier::{Tier, TierError};

@@ -21,7 +21,7 @@ mod upload;
 mod visit;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -33,6 +33,7 @@ use milena_engine::tier::Mode;
 use milena_engine::tier::owner::ClaimId;
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset, Timestamp, TopicId};
 use milena_support::Backoff;
+use milena_support::lock;
 use tokio::sync::Semaphore;
 
 use self::visit::{Next, Progress, Visit};
@@ -107,7 +108,7 @@ pub(crate) async fn run(maintenance: Arc<Maintenance>) {
 
 impl Tiering {
     fn has_objects(&self, topic: TopicId) -> bool {
-        self.stored_topics.lock().unwrap_or_else(PoisonError::into_inner).contains(&topic)
+        lock(&self.stored_topics).contains(&topic)
     }
 
     async fn visit_partitions(&self) {

@@ -1,6 +1,6 @@
 //! The error of the commands that describe, claim or restore a store.
 
-use milena_admin::storage::OwnerState;
+use milena_reports::storage::OwnerState;
 
 use crate::replica::tier::TierError;
 

@@ -2,23 +2,21 @@
 
 use std::time::Duration;
 
-use milena_admin::storage::restore::RETENTION_PAUSE_MS;
-use milena_admin::storage::{BackupReport, BackupTopic, NOTHING_TO_RESTORE, OwnerState, RestoreOptions};
 use milena_config::broker::TIER_BACKUP_ENABLE;
 use milena_engine::metadata::StoreChange;
 use milena_engine::tier::names;
 use milena_engine::tier::owner::Standing;
 use milena_engine::types::{Timestamp, TopicId};
+use milena_reports::storage::RETENTION_PAUSE_MS;
+use milena_reports::storage::{BackupReport, NOTHING_TO_RESTORE, OwnerState, RestoreOptions};
 
 use super::backup;
 use super::describe::{Plan, Tenancy};
 use super::refusal::Refused;
 use crate::replica::tier::{Tier, TierError};
 
-/// How long a client that cannot wait for the owner itself is kept waiting.
-const PATIENCE: Duration = Duration::from_secs(45);
 const PUBLICATION_PATIENCE: Duration = Duration::from_secs(30);
-const OWNER_POLL: Duration = Duration::from_millis(500);
+const PUBLICATION_POLL: Duration = Duration::from_millis(500);
 /// The former owner writes at most one more backup after it is fenced, on each broker that took itself for the maintainer.
 const FENCE_ATTEMPTS: usize = 4;
 
@@ -63,28 +61,10 @@ pub(crate) async fn restore(tier: &Tier, options: &RestoreOptions) -> Result<Bac
     // The active controller answers before its own broker has published the change.
     let deadline = tier.node.monotonic() + PUBLICATION_PATIENCE;
     while !differences().is_empty() && tier.node.monotonic() < deadline {
-        tier.node.os.clock.sleep(OWNER_POLL).await;
+        tier.node.os.clock.sleep(PUBLICATION_POLL).await;
     }
     report.problems.extend(differences().into_iter().map(|difference| format!("the cluster lacks {difference}")));
     Ok(report)
-}
-
-/// The restore of release 0.3.0, whose client neither waits for the owner nor checks the result.
-pub(crate) async fn restore_unattended(tier: &Tier, mut options: RestoreOptions) -> Result<BackupReport, Refused> {
-    let report = restorable(tier, &options).await?.report;
-    if let Some(problem) = report.problems.into_iter().next() {
-        return Err(problem.into());
-    }
-    let may_expire = |topic: &BackupTopic| topic.has_records && (topic.retention_ms.is_some() || topic.retention_bytes.is_some());
-    options.paused_topics = report.topics.into_iter().filter(may_expire).map(|topic| topic.name).collect();
-    let deadline = tier.node.monotonic() + PATIENCE;
-    loop {
-        match restore(tier, &options).await {
-            Err(Refused::Owner(_)) if tier.node.monotonic() < deadline => tier.node.os.clock.sleep(OWNER_POLL).await,
-            Ok(report) => return finish(tier).await.map(|()| report),
-            Err(refused) => return Err(refused),
-        }
-    }
 }
 
 /// Ends the state in which the cluster keeps the lost cluster's backup and reports.
@@ -124,7 +104,7 @@ pub(crate) async fn claim(tier: &Tier, fences_live_owner: bool) -> Result<(), Re
 }
 
 /// Fails if this cluster cannot restore the backup, or has done so.
-pub(crate) async fn restorable(tier: &Tier, options: &RestoreOptions) -> Result<Plan, Refused> {
+async fn restorable(tier: &Tier, options: &RestoreOptions) -> Result<Plan, Refused> {
     let plan = Plan::make(tier, options).await?;
     match &plan.report.obstacle {
         Some(obstacle) => Err(obstacle.clone().into()),

@@ -39,7 +39,7 @@ impl<'a> Head<'a> {
         let version = i16::from_be_bytes([v0, v1]);
         let correlation_id = i32::from_be_bytes([c0, c1, c2, c3]);
         let key = ApiKey::from_i16(raw).ok_or(HeadError::UnknownKey(raw))?;
-        let (low, high) = milena_protocol::kafka_4_4::accepts(key);
+        let (low, high) = milena_protocol::api::info(key).accepts;
         if !(low..=high).contains(&version) {
             if key == ApiKey::ApiVersions {
                 return Ok(Self { key, version, correlation_id, client_id: &[], body: frame.len() });

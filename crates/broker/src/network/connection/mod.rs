@@ -498,7 +498,7 @@ impl Connection {
         let (key, asked_version) = (head.key, head.version);
         let Some(handle) = api::handler(key, scope.kind()) else { return Err(End::NotServed(key)) };
         // A version of ApiVersions that we do not know is answered in version 0 (rule 1).
-        let (lowest, highest) = milena_protocol::kafka_4_4::accepts(key);
+        let (lowest, highest) = milena_protocol::api::info(key).accepts;
         let known = (lowest..=highest).contains(&asked_version);
         let version = if known { asked_version } else { 0 };
         output.begin_frame(head.correlation_id, wire::response_header_version(key, version));

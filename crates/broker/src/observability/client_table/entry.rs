@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicI16, AtomicU8, AtomicU32, AtomicU64, O
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use milena_admin::clients::{BYTES_PER_REQUEST, Client};
 use milena_engine::types::{Monotonic, Now, TopicId};
 use milena_protocol::api::ApiKey;
+use milena_reports::clients::{BYTES_PER_REQUEST, Client};
 
 use super::counter::Counter;
 
@@ -204,23 +204,24 @@ impl Entry {
     /// The row without its topics and its broker.
     pub(super) fn describe(&self, now: Now) -> Client {
         let rate = |counter: &Counter| (counter.per_second(now.monotonic, self.first_seen) * 100.0).round() / 100.0;
-        let mut client = Client::default();
-        client.user = self.identity.user.to_string();
-        client.client_id = self.identity.client_id.to_string();
-        client.address = self.identity.address.to_string();
-        client.software = self.identity.software.to_string();
-        client.software_version = self.identity.software_version.to_string();
-        client.connections = self.connections.load(Relaxed);
-        client.last_seen_ms = wall_ms(now, self.last_seen.get());
-        client.requests_per_second = rate(&self.requests);
-        client.produced_bytes_per_second = rate(&self.produced_bytes);
-        client.fetched_bytes_per_second = rate(&self.fetched_bytes);
-        client.throttle_ms_per_second = rate(&self.throttle_ms);
-        client.requests = self.requests.total();
-        client.produced_bytes = self.produced_bytes.total();
-        client.fetched_bytes = self.fetched_bytes.total();
-        client.throttle_ms = self.throttle_ms.total();
-        client.main_request = RequestKind(self.main_request.load(Relaxed)).name();
-        client
+        Client {
+            user: self.identity.user.to_string(),
+            client_id: self.identity.client_id.to_string(),
+            address: self.identity.address.to_string(),
+            software: self.identity.software.to_string(),
+            software_version: self.identity.software_version.to_string(),
+            connections: self.connections.load(Relaxed),
+            last_seen_ms: wall_ms(now, self.last_seen.get()),
+            requests_per_second: rate(&self.requests),
+            produced_bytes_per_second: rate(&self.produced_bytes),
+            fetched_bytes_per_second: rate(&self.fetched_bytes),
+            throttle_ms_per_second: rate(&self.throttle_ms),
+            requests: self.requests.total(),
+            produced_bytes: self.produced_bytes.total(),
+            fetched_bytes: self.fetched_bytes.total(),
+            throttle_ms: self.throttle_ms.total(),
+            main_request: RequestKind(self.main_request.load(Relaxed)).name(),
+            ..Client::default()
+        }
     }
 }

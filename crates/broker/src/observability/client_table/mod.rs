@@ -16,11 +16,12 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_admin::clients::BrokerClients;
 use milena_engine::types::{BrokerId, Monotonic, Now, TopicId};
+use milena_reports::clients::BrokerClients;
+use milena_support::lock;
 
 pub(crate) use self::activity::Activity;
 pub(crate) use self::entry::{Access, RequestKind, Sender};
@@ -141,7 +142,7 @@ impl ClientTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, Rows> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.rows)
     }
 }
 

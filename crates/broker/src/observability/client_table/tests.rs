@@ -2,9 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use milena_admin::clients::Client;
 use milena_engine::types::Timestamp;
 use milena_protocol::api::ApiKey;
+use milena_reports::clients::Client;
 
 use super::*;
 

@@ -6,10 +6,11 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 pub use milena_http::prometheus::label;
 use milena_http::prometheus::write_sample;
+use milena_support::lock;
 
 use super::{Metric, MetricKind};
 
@@ -98,11 +99,11 @@ labelled! {
 impl<K, L> Series<K, L> {
     /// Sets all of them.
     pub fn set(&self, numbers: Vec<(Arc<str>, f64)>) {
-        *self.numbers.lock().unwrap_or_else(PoisonError::into_inner) = numbers;
+        *lock(&self.numbers) = numbers;
     }
 
     fn take(&self) -> Vec<(Arc<str>, f64)> {
-        std::mem::take(&mut *self.numbers.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.numbers))
     }
 }
 
@@ -135,7 +136,7 @@ pub struct OptionalGauge(Mutex<Option<u64>>);
 
 impl OptionalGauge {
     pub(crate) fn set(&self, value: Option<u64>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = value;
+        *lock(&self.0) = value;
     }
 }
 
@@ -144,7 +145,7 @@ impl Metric for OptionalGauge {
     const LABEL: Option<&'static str> = None;
 
     fn write(&self, name: &str, labels: &str, out: &mut String) {
-        if let Some(value) = *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(value) = *lock(&self.0) {
             write_sample(out, name, labels, value);
         }
     }

@@ -19,7 +19,7 @@ struct Counts {
 
 impl Counts {
     fn of(key: ApiKey) -> Self {
-        let (first, last) = milena_protocol::kafka_4_4::accepts(key);
+        let (first, last) = milena_protocol::api::info(key).accepts;
         Self { first, versions: (first..=last).map(|_| Counter::default()).collect(), others: Counter::default() }
     }
 

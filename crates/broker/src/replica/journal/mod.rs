@@ -46,7 +46,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use futures_util::future::OptionFuture;
 use milena_config::broker::JOURNAL_BYPASS_BYTES;
@@ -65,6 +65,7 @@ use milena_os::disk::{Disk, OpenOptions};
 use milena_os::event::Event;
 use milena_os::thread::{Repeated, Worker, pause};
 use milena_os::timer::Timer;
+use milena_support::lock;
 use tokio::sync::Notify;
 
 use crate::log::PartitionFiles;
@@ -145,10 +146,6 @@ pub struct Journal {
     replicas: OnceLock<Weak<Replicas>>,
     /// The broker's.
     admission: OnceLock<Arc<Admission>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn path_of(directory: &Path, number: u64) -> PathBuf {

@@ -16,11 +16,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use milena_engine::metadata::DirectoryId;
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::OpenOptions;
+use milena_support::lock;
 
 use super::log_directory::{Directory, LogDirectories, numbered};
 use super::offline::DirectoryFailed;
@@ -51,7 +51,7 @@ pub struct Found {
 
 /// The name of a partition's folder while it is to take another's place. `None`: a file system cannot take it.
 pub fn future_name(topic: &str, index: PartitionIndex, unique: [u8; 16]) -> Option<String> {
-    let hex: String = unique.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(unique);
     Some(format!("{topic}-{index}.{hex}-future")).filter(|name| name.len() <= NAME_MAX)
 }
 
@@ -64,7 +64,7 @@ fn future_of(name: &str) -> Option<Name> {
 impl LogDirectories {
     /// Where a partition is to be made when it comes to be (KIP-113). `false`: too many are remembered, and this one is not.
     pub fn prefer(&self, topic: &str, index: PartitionIndex, directory: &Path) -> bool {
-        let mut preferred = self.preferred.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut preferred = lock(&self.preferred);
         let name = (topic.to_owned(), index);
         let room = preferred.len() < PREFERRED_MAX || preferred.contains_key(&name);
         if room {
@@ -95,7 +95,7 @@ impl LogDirectories {
 
     /// The moves that an earlier life has begun.
     pub fn take_found(&self) -> BTreeMap<Name, Found> {
-        std::mem::take(&mut *self.found.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.found))
     }
 
     /// Takes a folder away that is nobody's any more.
@@ -117,14 +117,14 @@ impl LogDirectories {
     /// A partition lies in `to` now: new ones go where the fewest are.
     pub(crate) fn count_move(&self, from: &Path, to: &Path) {
         self.count_gone(from);
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.counts);
         let to = counts.iter_mut().zip(&self.directories).filter(|(_, directory)| directory.path == to);
         to.for_each(|(count, _)| *count += 1);
     }
 
     /// A partition less lies in `from`.
     pub(super) fn count_gone(&self, from: &Path) {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.counts);
         let from = counts.iter_mut().zip(&self.directories).filter(|(_, directory)| directory.path == from);
         from.for_each(|(count, _)| *count = count.saturating_sub(1));
     }
@@ -216,14 +216,14 @@ impl LogDirectories {
         folder: PathBuf,
     ) -> io::Result<()> {
         let (topic, index) = partition;
-        let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = lock(&self.found);
         let wanted = assigned.filter(|_| !found.contains_key(partition) && present.iter().all(|present| present.path != directory.path));
         let Some(assigned) = wanted.filter(|assigned| self.belongs_to(&folder, assigned.topic).unwrap_or(false)) else {
             tracing::info!(folder = %folder.display(), "move_of_no_partition_dropped");
             return super::discarding::discard(&self.disk, &folder).map(drop);
         };
         if present.is_empty() && self.offline().next().is_some() {
-            self.originals_offline.lock().unwrap_or_else(PoisonError::into_inner).insert(partition.clone());
+            lock(&self.originals_offline).insert(partition.clone());
             return Ok(());
         }
         if present.is_empty() {

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milena_engine::journal::Key;
 use milena_engine::journal::gathering::Urgency;
@@ -45,6 +45,7 @@ use milena_engine::types::{Now, Offset, PartitionIndex, TopicId};
 use milena_os::Os;
 use milena_os::disk::{Disk, FileSystem, OpenOptions};
 use milena_protocol::Uuid;
+use milena_support::lock;
 
 use super::checking::Replication;
 use super::future::{Assigned, Found, Name};
@@ -196,11 +197,11 @@ impl Directory {
     }
 
     fn resume_points(&self) -> MutexGuard<'_, ResumePoints> {
-        self.resume_points.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.resume_points)
     }
 
     fn closed(&self) -> MutexGuard<'_, ClosedLogs> {
-        self.closed.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.closed)
     }
 
     /// What the file of resume points says of one partition is not so, and no later start may believe it. The others keep theirs: it may be all
@@ -549,7 +550,7 @@ impl LogDirectories {
             repairs.note_if(synced, Repair::ReadBackSynced);
         }
         if belongs {
-            self.repairs.lock().unwrap_or_else(PoisonError::into_inner).add(&repairs);
+            lock(&self.repairs).add(&repairs);
         }
         if options.preallocate {
             files.reserve(log.segments().back().map_or(active, |active| active.base), options.segment_bytes)?;
@@ -621,7 +622,7 @@ impl LogDirectories {
         if place.has_retired.swap(false, Ordering::AcqRel) {
             self.disk.sync_dir(&place.path).map_err(|error| place.failed(error))?;
         }
-        self.held_back.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+        lock(&self.held_back).remove(key);
         self.online().try_for_each(|directory| self.forget_in(directory, key).map_err(|error| directory.failed(error)))?;
         self.former().remove(key);
         Ok(())
@@ -641,12 +642,12 @@ impl LogDirectories {
     }
 
     pub(super) fn former(&self) -> MutexGuard<'_, BTreeSet<Name>> {
-        self.former.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.former)
     }
 
     /// What the partitions opened so far were found like, and what was done about it; and their journals.
     pub fn repairs(&self) -> Repairs {
-        let mut repairs = self.repairs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut repairs = lock(&self.repairs).clone();
         self.journals().for_each(|journal| repairs.add(&journal.repairs()));
         repairs
     }
@@ -760,7 +761,7 @@ impl LogDirectories {
     pub(crate) fn update_high_watermarks(&self, path: &Path, update: impl FnOnce(&mut Offsets) -> bool) -> Result<(), DirectoryFailed> {
         let Some(directory) = self.online().find(|online| online.path == path) else { return Ok(()) };
         let Some(_one_at_a_time) = directory.checkpoint_turn() else { return Ok(()) };
-        let mut listed = directory.listed_high_watermarks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listed = lock(&directory.listed_high_watermarks);
         if !update(&mut listed) {
             return Ok(());
         }
@@ -778,7 +779,7 @@ impl LogDirectories {
     pub(crate) fn update_log_starts(&self, path: &Path, update: impl FnOnce(&mut Offsets) -> bool) -> Result<bool, DirectoryFailed> {
         let Some(directory) = self.online().find(|online| online.path == path) else { return Ok(true) };
         let Some(_one_at_a_time) = directory.checkpoint_turn() else { return Ok(true) };
-        let mut listed = directory.listed_log_starts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut listed = lock(&directory.listed_log_starts);
         let Some(text) = listed.as_mut().and_then(|listed| update(listed).then(|| offsets_text(listed))) else { return Ok(false) };
         let _under_way = directory.calls.as_ref().map(|calls| calls.begin());
         self.disk.write_atomically(&path.join(LOG_STARTS), text.as_bytes()).map(|()| true).map_err(|error| directory.failed(error))
@@ -828,15 +829,15 @@ impl LogDirectories {
             _ => Some(standing.log_start).filter(|start| *start > Offset::ZERO),
         };
         let entry = |standing: &Standing| Some(((standing.topic.clone(), standing.index), offset(standing)?));
-        let held_back = self.held_back.lock().unwrap_or_else(PoisonError::into_inner);
+        let held_back = lock(&self.held_back);
         let kept = held_back.iter().filter_map(|key| Some((key.clone(), *before.get(key)?)));
         let offsets: Offsets = kept.chain(standings.iter().filter_map(entry)).collect();
         drop(held_back);
         let text = offsets_text(&offsets);
         if name == HIGH_WATERMARKS {
-            *listed_high_watermarks.lock().unwrap_or_else(PoisonError::into_inner) = offsets;
+            *lock(listed_high_watermarks) = offsets;
         } else if name == LOG_STARTS {
-            *listed_log_starts.lock().unwrap_or_else(PoisonError::into_inner) = Some(offsets);
+            *lock(listed_log_starts) = Some(offsets);
         }
         self.disk.write_atomically(&directory.join(name), text.as_bytes())
     }
@@ -862,18 +863,18 @@ impl LogDirectories {
 
     /// From now on these and no others take no new partitions (KIP-1066).
     pub(crate) fn cordon(&self, directories: &[PathBuf]) {
-        directories.clone_into(&mut self.cordoned.lock().unwrap_or_else(PoisonError::into_inner));
+        directories.clone_into(&mut lock(&self.cordoned));
     }
 
     /// A full directory takes new partitions only if all others are full or cordoned.
     pub(crate) fn set_full(&self, directory: &Path, is_full: bool) {
-        let mut full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full = lock(&self.full);
         _ = if is_full { full.insert(directory.to_owned()) } else { full.remove(directory) };
     }
 
     /// Whether new partitions go elsewhere.
     pub(crate) fn is_cordoned(&self, directory: &Path) -> bool {
-        self.cordoned.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|cordoned| cordoned == directory)
+        lock(&self.cordoned).iter().any(|cordoned| cordoned == directory)
     }
 
     /// Where the partition's folder is, or where it should be made.
@@ -881,14 +882,14 @@ impl LogDirectories {
     /// A folder whose name went with the power is made where the journal has its records. What else has the partition's name is another
     /// topic's, which was deleted, and whose renaming the power took back.
     fn place(&self, topic: &str, id: TopicId, index: PartitionIndex) -> Result<Placed<'_>, DirectoryFailed> {
-        let preferred = self.preferred.lock().unwrap_or_else(PoisonError::into_inner).remove(&(topic.to_owned(), index));
+        let preferred = lock(&self.preferred).remove(&(topic.to_owned(), index));
         let (mut present, found) = self.look_for(topic, id, index)?;
         let found = found.or_else(|| present.keys().next_back().copied());
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = lock(&self.counts);
         let online = || self.directories.iter().enumerate().filter(|(_, directory)| directory.is_online());
         let wished = preferred.and_then(|preferred| online().find(|(_, directory)| directory.path == preferred));
         // A replica that was put on this broker although everything is cordoned has to be somewhere.
-        let is_full = |directory: &Directory| self.full.lock().unwrap_or_else(PoisonError::into_inner).contains(&directory.path);
+        let is_full = |directory: &Directory| lock(&self.full).contains(&directory.path);
         let room =
             |place: usize, directory: &Directory| (self.is_cordoned(&directory.path), is_full(directory), counts.get(place).copied());
         let fewest = || online().min_by_key(|(place, directory)| room(*place, directory));
@@ -967,7 +968,7 @@ fn make_durable(log: &mut Log, files: &PartitionFiles, safe: Offset) -> io::Resu
 
 /// `DIRECTORY/TOPIC-PARTITION.32HEX-suffix`. The topic is cut so that the whole fits a file system's 255 bytes.
 pub(crate) fn numbered(directory: &Path, name: &str, id: TopicId, suffix: &str) -> PathBuf {
-    let hex: String = id.0.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(id.0);
     let room = 255 - (1 + hex.len() + 1 + suffix.len());
     let (topic, index) = name.rsplit_once('-').unwrap_or((name, ""));
     let topic = topic.get(..room.saturating_sub(1 + index.len()).min(topic.len())).unwrap_or(topic);

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use milena_engine::log::marks::{self, COPIED_COMPACTION, LOG_MARKS, LogMarks, PAGE_CACHE_LOGS, SYNCED_ENDS};
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::hash::crc32c;
+use milena_support::lock;
 
 use super::future::{Assigned, Name};
 use super::log_directory::{Directory, LogDirectories, read_own};
@@ -41,10 +42,6 @@ struct Recent {
     length: u64,
     /// The records that were added since the checkpoint in progress read the partitions.
     during_checkpoint: Option<Vec<u8>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl MarkFiles {

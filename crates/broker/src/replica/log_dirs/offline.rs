@@ -17,6 +17,7 @@ use milena_engine::log::LogOptions;
 use milena_engine::metadata::DirectoryId;
 use milena_engine::types::{Now, PartitionIndex, TopicId};
 use milena_support::CollectByInsert;
+use milena_support::lock;
 
 use super::future::{Assigned, Name};
 use super::log_directory::{Directory, LogDirectories, Opened};
@@ -66,7 +67,7 @@ pub(super) struct TurnHeld<'a>(&'a CheckpointTurn);
 
 impl CheckpointTurn {
     fn taken(&self) -> MutexGuard<'_, bool> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.taken)
     }
 
     /// The directory is offline: who has the turn may hang, and nobody waits for him any more.
@@ -119,13 +120,13 @@ impl LogDirectories {
         let directory = Directory::unread(path);
         directory.offline.get_or_init(|| why);
         self.directories.push(directory);
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).push(0);
+        lock(&self.counts).push(0);
     }
 
     /// `path` failed, `why` is for people. `metadata`: the directory of the metadata log.
     pub(crate) fn take_offline(&self, path: &Path, metadata: &Path, why: &str) -> Outcome {
         // So that of two that fail at once one is the last.
-        let _one_at_a_time = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one_at_a_time = lock(&self.counts);
         let Some(directory) = self.directories.iter().find(|directory| directory.path == path) else { return Outcome::Needed };
         if !directory.is_online() {
             return Outcome::Known;
@@ -173,7 +174,7 @@ impl LogDirectories {
         options: LogOptions,
         now: Now,
     ) -> Result<(), DirectoryFailed> {
-        self.held_back.lock().unwrap_or_else(PoisonError::into_inner).insert((topic.to_owned(), index));
+        lock(&self.held_back).insert((topic.to_owned(), index));
         let (present, _) = self.look_for(topic, id, index)?;
         let holds = |journal: &Arc<Journal>| journal.found(Key { topic: id, partition: index });
         let ours = present.iter().rfind(|(_, known)| **known == Some(id)).and_then(|(place, _)| self.directories.get(*place));
@@ -245,14 +246,14 @@ impl LogDirectories {
             // It was made a moment before the end of the life before.
             return self.look_for(topic, id, index).map(|(_, found)| found.is_none());
         }
-        let of_copy = || self.originals_offline.lock().unwrap_or_else(PoisonError::into_inner).contains(&(topic.to_owned(), index));
+        let of_copy = || lock(&self.originals_offline).contains(&(topic.to_owned(), index));
         if !self.online().any(|directory| directory.id == registered) || of_copy() {
             return Ok(true);
         }
         // A move that has not arrived is registered where it goes, and its records lie where it came from. A journal there may still have what the
         // partition had when it left there once.
         let (present, found) = self.look_for(topic, id, index)?;
-        let is_moving = self.found.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&(topic.to_owned(), index));
+        let is_moving = lock(&self.found).contains_key(&(topic.to_owned(), index));
         let has_original = || present.values().any(|known| known.is_none_or(|known| known == id));
         Ok(if is_moving { !has_original() } else { found.is_none() })
     }

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::log::marks::LogMarks;
 use milena_engine::replica::stray::{STRAY_NOTE, StrayNote};
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::OpenOptions;
+use milena_support::lock;
 
 use super::log_directory::LogDirectories;
 use super::offline::DirectoryFailed;
@@ -33,7 +34,7 @@ struct State {
 
 impl Restoring {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

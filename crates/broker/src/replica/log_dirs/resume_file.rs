@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_engine::log::resume::{self, RESUME_POINTS, ResumePoints, Update, Written};
 use milena_os::disk::{Disk, OpenOptions};
+use milena_support::lock;
 
 /// The caller holds the directory's checkpoint turn, or the broker is not serving.
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ pub(super) struct ResumeFile(Mutex<Written>);
 
 impl ResumeFile {
     fn written(&self) -> MutexGuard<'_, Written> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     /// Creates no file without points, because `page-cache` durability has few.

@@ -3,11 +3,12 @@
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use milena_engine::disk::{Work, Writer};
 use milena_engine::journal::route::{self, Conditions, Route};
 use milena_engine::types::{Offset, Waiter};
+use milena_support::lock;
 
 use super::{OutOfService, Partition};
 use crate::cluster::NodeContext;
@@ -17,7 +18,7 @@ use crate::runtime::io_tracker::UnderWay;
 
 impl Partition {
     fn routing(&self) -> MutexGuard<'_, Route> {
-        self.routing.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.routing)
     }
 
     pub(crate) fn is_bypassing(&self) -> bool {
@@ -92,7 +93,7 @@ impl Partition {
         let has_moved = || !Arc::ptr_eq(&site, &self.site());
         let turn = self.prepare_fsync(replicas, work)?;
         // The kernel reports a write error to only one of two concurrent fsyncs; see `sync_segments`.
-        let flushing = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let flushing = lock(&self.flushing);
         let Ok((end, segments)) = self.look(|log, _| (log.end(), log.segments_with_unsynced_records())) else { return Ok(()) };
         if !segments.is_empty() {
             let began = replicas.node.monotonic();

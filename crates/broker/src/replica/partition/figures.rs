@@ -1,12 +1,12 @@
 //! What metrics tell of a partition: one short lock, memory only.
 
 use std::path::PathBuf;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use milena_engine::log::compact::Candidate;
 use milena_engine::types::{Now, Offset};
 use milena_protocol::batch::BatchHeader;
+use milena_support::lock;
 
 use super::Partition;
 
@@ -48,7 +48,7 @@ impl Partition {
         let cleaned_to = self.cleaned_to();
         let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
         // A poisoned lock holds a log in doubt; its sizes are sound numbers.
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         let (log, high_watermark) = (&state.log, state.replica.high_watermark());
         let compaction = log.compaction(now, high_watermark, cleaned_to);
         Figures {

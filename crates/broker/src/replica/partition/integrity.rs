@@ -1,8 +1,8 @@
 //! A partition's damage and disk pressure: how they are recorded, checkpointed and turned into errors.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use milena_engine::journal::Key;
 use milena_engine::log::Log;
@@ -16,6 +16,7 @@ use milena_engine::replica::link::LinkMode;
 use milena_engine::replica::state::Assignment;
 use milena_engine::types::Offset;
 use milena_protocol::ErrorCode;
+use milena_support::lock;
 
 use super::transactions::Origin;
 use super::{LeaderAppendError, OutOfService, Partition, State};
@@ -29,7 +30,7 @@ impl Partition {
 
     /// Reads the damage, in service or not.
     pub(crate) fn integrity<T>(&self, read: impl FnOnce(&Integrity) -> T) -> T {
-        read(&self.state.lock().unwrap_or_else(PoisonError::into_inner).integrity)
+        read(&lock(&self.state).integrity)
     }
 
     pub(crate) fn is_damaged(&self) -> bool {
@@ -137,12 +138,12 @@ impl Partition {
     /// The marks for the directory's checkpoint. `None` once the partition is deleted.
     pub(crate) fn marks(&self) -> Option<LogMarks> {
         let compacted_to = self.site().files.compacted_to().min(self.cleaned_to().unwrap_or_default());
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let mut start = state.checkpointed_start();
         if self.is_out_of_service() || self.is_truncated() {
             drop(state);
             start = self.standings().first()?.log_start;
-            state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            state = lock(&self.state);
         }
         let mut marks = state.integrity.marks(&state.log, start, state.replica.stored_high_watermark(&state.log));
         marks.compacted_to = compacted_to;

@@ -49,7 +49,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use arc_swap::{ArcSwap, Guard};
 use milena_config::TopicConfig;
@@ -68,6 +68,7 @@ use milena_engine::types::{LeaderEpoch, Now, Offset, PartitionIndex, Timestamp, 
 use milena_protocol::ErrorCode;
 use milena_protocol::batch::TimestampType;
 use milena_protocol::batch::validate::Checked;
+use milena_support::lock;
 
 use self::moving::{Moving, Stays};
 use self::rewriting::{Repair, Rewrite};
@@ -418,7 +419,7 @@ impl Partition {
     }
 
     fn resume(&self) -> MutexGuard<'_, Option<Arc<ResumePoint>>> {
-        self.resume.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.resume)
     }
 
     /// Everything below the point is synced where the partition lies.
@@ -428,7 +429,7 @@ impl Partition {
 
     /// The turn of who syncs in the background.
     pub(crate) fn syncing(&self) -> MutexGuard<'_, ()> {
-        self.syncing.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        lock(&self.syncing)
     }
 
     /// Gives a batch its offsets and its place, and stages or queues its write.
@@ -699,7 +700,7 @@ impl Partition {
         // First the way, then the site: what arrives in between is told once, and not left out.
         let moving = self.moving();
         let site = self.site();
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         let is_truncated = self.is_truncated();
         if self.out_of_service() == Some(OutOfService::Deleted) && !is_truncated {
             return Vec::new();
@@ -783,7 +784,7 @@ impl Partition {
     pub(crate) fn take_out_of_service(&self, why: OutOfService, woken: &mut Vec<Waiter>) {
         self.note_out_of_service(why);
         // A poisoned lock holds state in doubt; its waiters are still sound numbers.
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         let State { replica, released, turn, awaits_flush, .. } = &mut *state;
         turn.abandon();
         released.clear();
@@ -799,7 +800,7 @@ impl Partition {
         let began = replicas.node.now().monotonic;
         let site = self.site();
         // The kernel tells of a failed write once. Who syncs the same files at that moment is told that all is well, so he must find the partition out of service.
-        let _told_first = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _told_first = lock(&self.flushing);
         let under_way = replicas.log_directories.calls_in(site.files.folder()).map(|calls| calls.begin());
         // All of them may take a busy disk long, and it is no dead one.
         let one_by_one = segments.into_iter().inspect(|_| under_way.iter().for_each(UnderWay::again));

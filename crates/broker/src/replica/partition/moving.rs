@@ -10,6 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use milena_engine::log::relocate::Relocation;
 use milena_engine::types::{Offset, Waiter};
+use milena_support::lock;
 
 use super::{OutOfService, Partition, Site};
 use crate::replica::Replicas;
@@ -160,7 +161,7 @@ struct Alone<'a>(&'a Stays);
 impl Stays {
     /// Guards memory only.
     fn present(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.present)
     }
 }
 
@@ -220,7 +221,7 @@ impl Partition {
 
     /// Guards who begins and ends moves; may be held while a folder is made.
     pub(crate) fn moving_slot(&self) -> MutexGuard<'_, Option<Arc<Moving>>> {
-        self.moving.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.moving)
     }
 
     /// `moving` has ended. Another one may have begun.
@@ -255,7 +256,7 @@ impl Partition {
     /// From here on `site` is read and written, which has every byte that is written, synced (P4). Who waited for that goes into `woken`.
     pub(crate) fn settle_in(&self, site: Site, woken: &mut Vec<Waiter>) {
         // Out of service it moves all the same: what is to be removed lies there then.
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         self.status.quiet.set(&state, false);
         state.log.on_relocated();
         if !self.is_out_of_service() {

@@ -11,12 +11,13 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use milena_engine::log::ResumePoint;
 use milena_engine::replica::follower::Truncation;
 use milena_engine::replica::integrity::{Integrity, Outdated};
 use milena_engine::types::Offset;
+use milena_support::lock;
 
 use super::moving::Stay;
 use super::rewriting::Rewrite;
@@ -51,7 +52,7 @@ impl Partition {
 
     /// Waits for a truncation in progress and keeps others from starting.
     pub(crate) fn exclude_truncation(&self) -> MutexGuard<'_, ()> {
-        self.truncating.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.truncating)
     }
 
     /// Whether file ranges that were read from this partition may hold other records by now.
@@ -63,7 +64,7 @@ impl Partition {
 impl Truncating<'_> {
     pub(crate) fn close(&self, replicas: &Replicas) {
         let partition = self.partition;
-        let _no_fsync_in_flight = (partition.syncing(), partition.flushing.lock().unwrap_or_else(PoisonError::into_inner));
+        let _no_fsync_in_flight = (partition.syncing(), lock(&partition.flushing));
         *partition.resume() = self.earlier_resume.clone();
         partition.truncated.store(true, Ordering::Release);
         let mut woken = Vec::new();
@@ -83,7 +84,7 @@ impl Truncating<'_> {
         let standing = partition.standings().into_iter().next().expect("a truncated partition keeps its checkpoint entries");
         let mut promised = partition.marks().expect("and its marks");
         let (log, mut high_watermark, leader_start, earlier, mut repair) = {
-            let mut state = partition.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = lock(&partition.state);
             (state.log.clone(), state.replica.high_watermark(), state.leader_start, state.integrity.clone(), state.repair.take())
         };
         if let Rewrite::Truncate { truncation, sets_aside } = self.rewrite {
@@ -92,7 +93,7 @@ impl Truncating<'_> {
                 partition.set_aside(replicas, &log, truncation);
             }
             truncate::cut(&partition.site().files, &log, truncation)?;
-            let seed = partition.state.lock().unwrap_or_else(PoisonError::into_inner).seed.take();
+            let seed = lock(&partition.state).seed.take();
             if let (Truncation::Restart(start), Some(snapshot)) = (truncation, seed) {
                 truncate::seed(&partition.site().files, start, &snapshot)?;
             }

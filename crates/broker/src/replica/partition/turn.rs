@@ -14,12 +14,13 @@
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 
 use milena_engine::journal::gathering::Urgency;
 use milena_engine::log::{Effects, Roll};
 use milena_engine::types::{Offset, Waiter};
+use milena_support::lock;
 
 use super::{OutOfService, Partition, Site};
 use crate::replica::Replicas;
@@ -333,7 +334,7 @@ impl Drop for Turns {
 impl Partition {
     /// Who has the turn, in service or not.
     pub(crate) fn turn_holder(&self) -> Option<Waiter> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).turn.holder
+        lock(&self.state).turn.holder
     }
 
     /// Counts what was written. Returns what queued meanwhile, for which the turn is kept; `None`: it is free, or another's.

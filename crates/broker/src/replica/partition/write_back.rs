@@ -1,9 +1,10 @@
 //! Writes a partition's dirty bytes in turns (`engine/disk`), because an fsync would queue all of them on the disk at once.
 
 use std::io;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use milena_engine::disk::Work;
+use milena_support::lock;
 
 use super::{OutOfService, Partition, Site};
 use crate::replica::Replicas;
@@ -35,7 +36,7 @@ impl Partition {
             return Ok(());
         }
         // The kernel reports a write error once, so a concurrent fsync must find the partition out of service; see `sync_segments`.
-        let _flushing = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _flushing = lock(&self.flushing);
         let _under_way = calls.begin();
         match site.files.write_back(bytes) {
             Ok(()) => Ok(()),

@@ -15,7 +15,7 @@ pub(crate) mod transit;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_config::TopicConfig;
@@ -29,6 +29,7 @@ use milena_engine::tier::{Manifest, Mode, names};
 use milena_engine::types::{LeaderEpoch, Monotonic, Offset};
 use milena_os::store::{Store, StoreError};
 use milena_protocol::ErrorCode;
+use milena_support::lock;
 
 use self::cache::Cache;
 use self::objects::Faults;
@@ -200,10 +201,6 @@ impl Replicas {
     pub(crate) fn tier(&self) -> Result<&Arc<Tier>, Refusal> {
         self.tier.as_ref().ok_or_else(Refusal::storage)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Tier {

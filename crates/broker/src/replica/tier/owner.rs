@@ -12,7 +12,6 @@ use milena_engine::types::Monotonic;
 use milena_os::store::StoreError;
 
 use super::{Tier, TierError};
-use crate::cluster::extensions::ExtensionError;
 
 /// How long a broker relies on its cluster's claim for anything but a commit, a deletion or an eviction.
 const CLAIM_LASTS: Duration = Duration::from_secs(60);
@@ -20,8 +19,6 @@ const CLAIM_LASTS: Duration = Duration::from_secs(60);
 const FAILURE_LASTS: Duration = Duration::from_secs(1);
 /// How long this broker's metadata may take to show the token in a claim that another broker has just written.
 const METADATA_LAG: Duration = Duration::from_millis(300);
-/// The nodes of a new cluster start at different times, so a voter that is silent for this long is not reported yet.
-const VOTERS_START: Duration = Duration::from_secs(30);
 /// The first claim takes four steps, and other brokers may cause some to be repeated.
 const STEPS_MAX: usize = 8;
 const CLAIMS_KEPT: usize = 10;
@@ -49,7 +46,6 @@ pub(crate) struct Ownership {
     highest_epoch: AtomicU64,
     /// The broker hosts records that are only in the store, so an empty store is the wrong one.
     needs_objects: AtomicBool,
-    silent_voter_since: Mutex<Option<Monotonic>>,
     /// The owner epoch in which this process has written a report, and the one in which it has found that a copy of it does so too.
     pub(super) reported_in: AtomicU64,
     pub(super) twin_in: AtomicU64,
@@ -153,27 +149,18 @@ impl Tier {
         Err(TierError::Changed)
     }
 
-    /// Takes one step towards the first claim. While a node runs an earlier release, the claim has that release's format.
+    /// Takes one step towards the first claim.
     async fn claim_unused(&self, role: StoreRole) -> Result<(), TierError> {
-        if role.token.is_none() {
-            match self.change_role(StoreChange::Prepare { token: self.node.os.entropy.next_u64() }).await? {
-                Ok(()) => return Ok(()),
-                Err(StoreChangeError::OldNode(_)) => {}
-                Err(error @ StoreChangeError::SilentVoter(_)) => {
-                    let now = self.node.monotonic();
-                    let since = *super::lock(&self.ownership.silent_voter_since).get_or_insert(now);
-                    return Err(if now < since + VOTERS_START { TierError::Changed } else { refused(error) });
-                }
-                Err(error) => return Err(refused(error)),
-            }
-        }
+        let Some(token) = role.token else {
+            return self.change_role(StoreChange::Prepare { token: self.node.os.entropy.next_u64() }).await?.map_err(refused);
+        };
         // Such a prefix has lost its claims, and may hold another cluster's records.
         if !self.store.list(names::METADATA).await?.is_empty() && self.latest_number(names::OWNER).await? == 0 {
             let why =
                 "it has backups but no claim; run `milena cluster restore`, or `milena cluster tier claim` if they are this cluster's";
             return Err(TierError::Claim(why.to_owned()));
         }
-        match self.write_claim(1, role.token, 0).await {
+        match self.write_claim(1, token, 0).await {
             Err(TierError::Changed) => Ok(()),
             written => written,
         }
@@ -193,8 +180,7 @@ impl Tier {
         let role = self.node.image().store_role();
         // The claims may be lost while manifests with their epochs remain.
         let earlier = number.max(role.claim.map_or(0, |claim| claim.epoch)).max(self.ownership.highest_epoch.load(Ordering::Relaxed));
-        self.write_claim(earlier + 1, Some(role.token.ok_or(TierError::Changed)?), if reclaims { earlier + 1 } else { reclaimed_in })
-            .await?;
+        self.write_claim(earlier + 1, role.token.ok_or(TierError::Changed)?, if reclaims { earlier + 1 } else { reclaimed_in }).await?;
         self.ownership.checked.lock().await.take();
         let owner = self.recheck_owner().await?;
         tracing::warn!(owner_epoch = owner.epoch, "store_taken_over");
@@ -205,14 +191,13 @@ impl Tier {
     pub(crate) async fn change_role(&self, change: StoreChange) -> Result<Result<(), StoreChangeError>, TierError> {
         match self.node.cluster.call_extension(change).await {
             Ok(result) => Ok(result),
-            Err(error @ ExtensionError::OldController) => Ok(Err(StoreChangeError::OldNode(error.to_string()))),
             Err(error) if error.is_temporary() => Err(TierError::Changed),
             Err(error) => Err(TierError::Claim(error.to_string())),
         }
     }
 
-    async fn write_claim(&self, epoch: u64, token: Option<u64>, reclaimed_in: u64) -> Result<(), TierError> {
-        let stamp = token.map(|token| Stamp { token, nonce: self.node.os.entropy.next_u64(), reclaimed_in });
+    async fn write_claim(&self, epoch: u64, token: u64, reclaimed_in: u64) -> Result<(), TierError> {
+        let stamp = Some(Stamp { token, nonce: self.node.os.entropy.next_u64(), reclaimed_in });
         let claim = Claim { epoch, cluster_id: self.node.cluster.id.clone(), stamp };
         self.append(names::OWNER, epoch, claim.to_bytes().into(), CLAIMS_KEPT).await
     }

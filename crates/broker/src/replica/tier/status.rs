@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use milena_admin::storage::{TierPartition, TierReport};
 use milena_config::tiering;
 use milena_engine::journal::Key;
 use milena_engine::tier::report::{Report, ReportedBackup, ReportedPartition};
 use milena_engine::tier::{Mode, names};
 use milena_engine::types::{Monotonic, Offset, Timestamp};
+use milena_reports::storage::{TierPartition, TierReport};
 
 use super::{Policy, Tier, TierError, lock};
 use crate::cluster::NodeContext;

@@ -7,7 +7,7 @@ use std::io;
 use bytes::BytesMut;
 use milena_engine::types::BrokerId;
 use milena_protocol::api::{ApiKey, request_header_version};
-use milena_protocol::kafka_4_4::api_versions_request::ApiVersionsRequest;
+use milena_protocol::messages::api_versions_request::ApiVersionsRequest;
 use milena_protocol::messages::request_header::RequestHeader;
 use milena_protocol::{Cursor, Encoder, ErrorCode};
 

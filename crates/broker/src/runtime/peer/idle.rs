@@ -1,10 +1,11 @@
 //! Keeps the last connection to each broker, for work that visits many partitions in turn. Otherwise, each visit would cost a login.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use milena_engine::types::BrokerId;
+use milena_support::lock;
 
 use super::{Address, Peer};
 
@@ -37,11 +38,11 @@ pub(crate) struct IdlePeers(Mutex<BTreeMap<BrokerId, Idle>>);
 impl IdlePeers {
     /// The other end may have closed the connection meanwhile.
     pub(crate) fn take(&self, broker: BrokerId, address: &Address) -> Option<Peer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&broker)?.reuse(address)
+        lock(&self.0).remove(&broker)?.reuse(address)
     }
 
     pub(crate) fn keep(&self, broker: BrokerId, mut peer: Peer) {
         peer.buffer = bytes::Bytes::new();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(broker, Idle::new(peer));
+        lock(&self.0).insert(broker, Idle::new(peer));
     }
 }

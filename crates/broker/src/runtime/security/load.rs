@@ -82,13 +82,8 @@ pub(super) fn uses(config: &BrokerConfig) -> Vec<Use> {
     all.filter(|usage| usage.protocol != SecurityProtocol::Plaintext).collect()
 }
 
-/// `None` stands for GSSAPI.
-fn parse_mechanism(option: &str, name: &str) -> Result<Option<Mechanism>, ConfigError> {
-    (name != kerberos::MECHANISM).then(|| name.parse().map_err(|error| ConfigError::new(option, error))).transpose()
-}
-
-fn name_of(mechanism: Option<Mechanism>) -> &'static str {
-    mechanism.map_or(kerberos::MECHANISM, Mechanism::name)
+fn parse_mechanism(option: &str, name: &str) -> Result<Mechanism, ConfigError> {
+    name.parse().map_err(|error| ConfigError::new(option, error))
 }
 
 /// One listener's configuration.
@@ -310,33 +305,33 @@ impl Loader<'_> {
             if self.levels.prefixed_options("metrics.plain").get("sasl.jaas.config").is_none_or(|entry| entry.trim().is_empty()) {
                 return Err(ConfigError::new("listener.name.metrics.plain.sasl.jaas.config", "it must list who may read the metrics"));
             }
-            return Ok(vec![self.mechanism(Some(Mechanism::Plain))?]);
+            return Ok(vec![self.mechanism(Mechanism::Plain)?]);
         }
         let names: Vec<&str> = if options.list(MECHANISMS).count() > 0 { options.list(MECHANISMS).collect() } else { vec!["GSSAPI"] };
         names.into_iter().map(|name| self.mechanism(parse_mechanism(MECHANISMS, name)?)).collect()
     }
 
-    fn mechanism(&self, mechanism: Option<Mechanism>) -> Result<ServerMechanism, ConfigError> {
-        let (options, section) = (self.options(Some(name_of(mechanism)))?, self.jaas_section());
-        let handlers: &[&str] = if mechanism == Some(Mechanism::OAuthBearer) { &VALIDATOR_HANDLERS } else { &[] };
+    fn mechanism(&self, mechanism: Mechanism) -> Result<ServerMechanism, ConfigError> {
+        let (options, section) = (self.options(Some(mechanism.name()))?, self.jaas_section());
+        let handlers: &[&str] = if mechanism == Mechanism::OAuthBearer { &VALIDATOR_HANDLERS } else { &[] };
         options.require_built_in("sasl.server.callback.handler.class", handlers)?;
         options.require_built_in("sasl.login.class", &[])?;
         let entry = |mechanism| jaas::find(&options, mechanism, &[&section, "KafkaServer"], self.read);
         let verifier = match mechanism {
-            None => Verifier::Kerberos(Acceptor::load(&options, &[&section, "KafkaServer"], self.read)?),
-            Some(Mechanism::Plain) => {
+            Mechanism::Gssapi => Verifier::Kerberos(Acceptor::load(&options, &[&section, "KafkaServer"], self.read)?),
+            Mechanism::Plain => {
                 let option = format!("listener.name.{}.plain.sasl.jaas.config", self.usage.name.to_lowercase());
                 let missing = || ConfigError::new(&option, "PLAIN needs its users here, or in the KafkaServer section of a JAAS file");
                 Verifier::Plain(plain::Users::new(&entry(Mechanism::Plain)?.ok_or_else(missing)?))
             }
-            Some(Mechanism::Scram(hash)) => Verifier::Scram(hash),
-            Some(Mechanism::OAuthBearer) => Verifier::OAuthBearer(self.validator(&options, entry(Mechanism::OAuthBearer)?)?),
+            Mechanism::Scram(hash) => Verifier::Scram(hash),
+            Mechanism::OAuthBearer => Verifier::OAuthBearer(self.validator(&options, entry(Mechanism::OAuthBearer)?)?),
         };
         let max_session = match options.get("connections.max.reauth.ms") {
             Some(text) if text.parse::<i64>().is_ok_and(|ms| ms < 0) => Duration::ZERO,
             _ => options.millis("connections.max.reauth.ms", 0)?,
         };
-        Ok(ServerMechanism { mechanism: name_of(mechanism), verifier, max_session: Some(max_session).filter(|limit| !limit.is_zero()) })
+        Ok(ServerMechanism { mechanism: mechanism.name(), verifier, max_session: Some(max_session).filter(|limit| !limit.is_zero()) })
     }
 
     /// Keeps the previous validator if it can, so that a certificate can be replaced while the identity provider is down.
@@ -377,7 +372,8 @@ impl Loader<'_> {
 
     /// See [`Loaded::login`]. `None` for GSSAPI. [`Loader::client`] has reported any error.
     fn login(&self, options: &Options) -> Option<u64> {
-        let mechanism: Mechanism = options.get(self.usage.mechanism_option?)?.parse().ok()?;
+        let mechanism: Mechanism =
+            options.get(self.usage.mechanism_option?)?.parse().ok().filter(|mechanism| *mechanism != Mechanism::Gssapi)?;
         let options = self.options(Some(mechanism.name())).ok()?;
         let entry = jaas::find(&options, mechanism, &[&self.jaas_section(), "KafkaServer"], self.read).ok()??;
         let credentials = ["username", "password", "clientId", "clientSecret"].map(|name| entry.options.get(name).unwrap_or_default());
@@ -385,7 +381,7 @@ impl Loader<'_> {
     }
 
     fn client_mechanism(&self, option: &str, options: &Options, accepted: &[ServerMechanism]) -> Result<&'static str, ConfigError> {
-        let mechanism = name_of(parse_mechanism(option, options.get(option).unwrap_or(kerberos::MECHANISM))?);
+        let mechanism = parse_mechanism(option, options.get(option).unwrap_or(kerberos::MECHANISM))?.name();
         if self.usage.accepts && !accepted.iter().any(|accepted| accepted.mechanism == mechanism) {
             return Err(ConfigError::new(option, format_args!("{mechanism} is not in the listener's {MECHANISMS}")));
         }

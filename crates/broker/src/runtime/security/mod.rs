@@ -21,7 +21,7 @@ mod tests;
 mod watch;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -37,6 +37,7 @@ use milena_security::oauth::Validator;
 use milena_security::sasl::Mechanism;
 use milena_security::sasl::scram::{Hash, Keys};
 use milena_security::{ConfigError, Secret};
+use milena_support::lock;
 
 pub(crate) use self::dialer::Dialer;
 pub(crate) use self::load::{Loaded, ServerMechanism, Verifier};
@@ -337,8 +338,4 @@ impl Listener {
             tracing::warn!(%listener, %error, "listener_security_reload_failed");
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

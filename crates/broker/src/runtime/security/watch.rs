@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_admin::health::RefusedReload;
+use milena_reports::health::RefusedReload;
 use milena_security::tls::{Expiry, Store};
 use milena_support::{CollectByInsert, Limiter};
 

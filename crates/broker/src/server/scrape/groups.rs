@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_admin::lag::{Backlog, Progress};
 use milena_engine::group::{Committed, GroupId, Liveness, Watched};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{Offset, Timestamp, TopicId};
+use milena_reports::lag::{Backlog, Progress};
 
 use super::lags::{Lags, PartitionKey, Place};
 use super::{Limits, Numbers};

@@ -1,11 +1,12 @@
 //! Applies the health model to this node's own view, for `/ready` and the health metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
-use milena_admin::health::{Assessor, ClusterView, Severity, rejoin_obstacles};
 use milena_engine::metadata::Image;
 use milena_engine::types::Offset;
+use milena_reports::health::{Assessor, ClusterView, Severity, rejoin_obstacles};
+use milena_support::lock;
 
 use crate::api::context::Broker;
 use crate::api::health_report::{local_view, throttled, topic_views};
@@ -27,10 +28,12 @@ struct Derived {
 impl Derived {
     fn of(broker: &Broker, image: &Image) -> Self {
         let mut topics = topic_views(image, &broker.node.config.settings);
-        let mut view = ClusterView::default();
-        view.held_topics = topics.extract_if(.., |topic| topic.is_held()).collect();
-        view.topics = Some(topics);
-        view.throttled = throttled(image);
+        let view = ClusterView {
+            held_topics: topics.extract_if(.., |topic| topic.is_held()).collect(),
+            topics: Some(topics),
+            throttled: throttled(image),
+            ..ClusterView::default()
+        };
         Self { offset: image.offset(), view, assessor: Assessor::default() }
     }
 }
@@ -42,7 +45,7 @@ pub(super) fn readiness(broker: &Broker, cache: &Cache) -> Readiness {
     let image = broker.node.image();
     // It reads the disks, which may hang, so it comes before the lock.
     let mut view = local_view(broker, &image);
-    let mut cache = cache.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut cache = lock(&cache.0);
     let kept = cache.take().filter(|derived| derived.offset == image.offset());
     let Derived { offset, view: before, mut assessor } = kept.unwrap_or_else(|| Derived::of(broker, &image));
     view.topics = before.topics;

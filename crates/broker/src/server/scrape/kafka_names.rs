@@ -4,11 +4,11 @@
 //! `bytesinpersec` for Confluent, so it is written twice. `docs/reference/kafka-metrics.md` lists them all.
 
 use std::fmt::Display;
-use std::sync::PoisonError;
 
 use milena_engine::metadata::Image;
 use milena_http::prometheus::{label, write_family, write_sample};
 use milena_os::usage::Usage;
+use milena_support::lock;
 
 use super::Limits;
 use crate::api::context::Broker;
@@ -54,7 +54,7 @@ fn write_node(out: &mut String, broker: &Broker, usage: &Usage) {
         broker.node.metrics.requests.write(name, "", &mut requests);
     }
     out.push_str(&requests.replace("{api=", "{request="));
-    let slots = broker.listener_slots.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let slots = lock(&broker.listener_slots).clone();
     // The listener itself holds one slot.
     let connections = || slots.iter().map(|(name, slots)| (label("listener", name), slots.strong_count().saturating_sub(1)));
     family(out, "server_socket_server_metrics_connection_count", "gauge", connections());

@@ -11,11 +11,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use futures_util::stream::iter;
-use milena_admin::lag::{Aborted, Backlog, Search};
 use milena_engine::metadata::Image;
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::view::Isolation;
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
+use milena_reports::lag::{Aborted, Backlog, Search};
 
 use super::remote::Leader;
 use crate::cluster::NodeContext;

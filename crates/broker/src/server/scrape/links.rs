@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use milena_admin::link::losses::Missing;
-use milena_admin::link::{FindingKind, LinkStatus, PartitionStatus};
+use milena_reports::link::losses::Missing;
+use milena_reports::link::{FindingKind, LinkStatus, PartitionStatus};
 
 use crate::api::context::Broker;
 use crate::observability::metrics::series::label;

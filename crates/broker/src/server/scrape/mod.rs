@@ -27,12 +27,13 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use milena_os::Os;
 use milena_os::thread::Worker;
 use milena_os::usage::Usage;
+use milena_support::lock;
 
 use self::groups::{Baselines, Groups};
 use self::lags::Lags;
@@ -140,7 +141,7 @@ fn text(broker: &Broker, census: &Census, (groups, lags): (Groups, &Lags), limit
     metrics.connections_open.set_count(census.connected());
     metrics.request_memory.set(broker.node.admission.held());
     metrics.request_memory_limit.set(broker.node.admission.total());
-    metrics.fetch_sessions.set_count(broker.fetch_sessions.lock().unwrap_or_else(PoisonError::into_inner).len());
+    metrics.fetch_sessions.set_count(lock(&broker.fetch_sessions).len());
     let image = broker.node.image();
     metrics.acls.set_count(image.acls().len());
     metrics.metadata_topics.set_count(image.topics().count());

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use milena_admin::lag::{FETCH_VERSION, Search, fetch_until_decided};
 use milena_client::TopicPartition;
 use milena_client::wire::Request;
 use milena_engine::metadata::Image;
@@ -13,6 +12,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_reports::lag::{FETCH_VERSION, Search, fetch_until_decided};
 use milena_support::CollectByInsert;
 use tokio::sync::Mutex;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_admin::storage::TierPartition;
+use milena_reports::storage::TierPartition;
 
 use super::Limits;
 use crate::observability::metrics::series::label;

@@ -266,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_prepared_name_says_who_and_is_a_copy_to_kafka() {
-        let hex: String = b"milena adopts it".iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(b"milena adopts it");
         assert_eq!(PREPARED, format!("{METADATA_FOLDER}.{hex}-future"));
     }
 }

@@ -200,7 +200,7 @@ async fn an_emptied_jaas_section_does_not_activate_the_users_that_it_overrides()
 #[tokio::test]
 async fn the_client_renews_its_session_on_the_same_connection() {
     let broker = on_loopback("SASL_PLAINTEXT", &[], &[("connections.max.reauth.ms", "500")]).await;
-    let (admin, metrics) = (admin(&broker, &plain("ann")), &broker.server().broker().metrics);
+    let (admin, metrics) = (admin(&broker, &plain("ann")), &broker.server().broker().node.metrics);
     // A stalled test machine can let a session end, so it waits for one renewal that went as it should.
     let renewed = async {
         loop {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_broker::storage::{Format, InitialQuorum, Levels, format_with_credentials};
+use milena_broker::startup::format::{Format, InitialQuorum, Levels, format_with_credentials};
 use milena_client::wire::{Login, LoginStep};
 use milena_engine::metadata::{ConfigKind, ConfigResource, METADATA_VERSION, ScramCredential, ScramMechanism, ScramUser};
 use milena_os::Os;
@@ -57,7 +57,7 @@ async fn unknown_salt(cluster: &TestCluster, id: i32) -> String {
 
 /// The ISR of partition 0 of `t` and its leader, according to node `id`.
 fn replicas(cluster: &TestCluster, id: i32) -> Option<(usize, i32)> {
-    let image = cluster.inspect(id, |server| server.broker().image())?;
+    let image = cluster.inspect(id, |server| server.broker().node.image())?;
     let partition = image.topic("t")?.partitions.values().next()?;
     Some((partition.isr.len(), partition.leader?.get()))
 }
@@ -102,7 +102,7 @@ fn scram_between_nodes_works_from_the_format_and_after_all_restart() {
         assert_eq!((token.error_code, token.principal_name.as_str(), token.hmac.len()), (0, "node", 64), "it was forwarded");
         assert_eq!(produce(&cluster).await, 0);
 
-        let failures = |id| cluster.inspect(id, |server| server.broker().metrics.authentications_failed.get()).unwrap();
+        let failures = |id| cluster.inspect(id, |server| server.broker().node.metrics.authentications_failed.get()).unwrap();
         // A login that spans the first election can fail once, because each node was formatted with its own salt.
         let at_startup = [1, 2, 3, 4].map(failures);
         crate::pause(Duration::from_secs(12)).await;
@@ -118,7 +118,7 @@ fn scram_between_nodes_works_from_the_format_and_after_all_restart() {
             assert_eq!(unknown_salt(&cluster, id).await, salt, "every node has the cluster's key");
         }
         let resource = ConfigResource { kind: ConfigKind::Broker, name: "scram".to_owned() };
-        assert_eq!(cluster.inspect(4, |server| server.broker().image().configs(&resource).is_some()), Some(true));
+        assert_eq!(cluster.inspect(4, |server| server.broker().node.image().configs(&resource).is_some()), Some(true));
     });
 }
 
@@ -162,7 +162,7 @@ fn a_node_with_an_untrusted_certificate_cannot_join() {
         let id = cluster.add_node(milena_testkit::cluster::Roles::Broker, &stranger);
         cluster.begin_start(id);
         assert!(matches!(cluster.wait_until_started(id).await, Status::Failed(_)));
-        assert_eq!(cluster.inspect(1, |server| server.broker().image().brokers().count()), Some(1));
+        assert_eq!(cluster.inspect(1, |server| server.broker().node.image().brokers().count()), Some(1));
     });
 }
 

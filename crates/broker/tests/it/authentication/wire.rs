@@ -76,7 +76,7 @@ async fn every_api_but_api_versions_closes_an_unauthenticated_connection() {
     ];
     let broker = start(&controller).await;
     logged_in(&broker).await.call_newest(&requests::create_topic("t", 1, &[])).await.unwrap();
-    let (offset, mut refused) = (broker.server().broker().image().offset(), 0);
+    let (offset, mut refused) = (broker.server().broker().node.image().offset(), 0);
     let keys =
         milena_broker::api::permissions().map(|(key, _)| key).filter(|key| ![ApiKey::ApiVersions, ApiKey::SaslHandshake].contains(key));
     for (key, address) in keys.flat_map(|key| [(key, broker.address()), (key, broker.server().controller_addresses()[0])]) {
@@ -93,12 +93,12 @@ async fn every_api_but_api_versions_closes_an_unauthenticated_connection() {
             refused += 1;
         }
     }
-    assert_eq!(broker.server().broker().metrics.authentications_failed.get(), refused);
+    assert_eq!(broker.server().broker().node.metrics.authentications_failed.get(), refused);
     let mut client = broker.client().await;
     client.send(&requests::produce("t", batches::of_values(0, &[b"v"])), 9).await.unwrap();
     client.closed().await.unwrap();
     let fetched = logged_in(&broker).await.call(&requests::fetch("t", 0, 1024), 12).await.unwrap();
-    assert_eq!((fetched.responses[0].partitions[0].high_watermark, broker.server().broker().image().offset()), (0, offset));
+    assert_eq!((fetched.responses[0].partitions[0].high_watermark, broker.server().broker().node.image().offset()), (0, offset));
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,7 +195,7 @@ async fn unacceptable_credentials_fail_alone() {
     ];
     let expected = [ErrorCode::UnsupportedSaslMechanism, ErrorCode::DuplicateResource, ErrorCode::None];
     assert_eq!(upsert(&broker, upsertions).await, [&[ErrorCode::UnacceptableCredential; 4][..], &expected].concat());
-    assert_eq!(broker.server().broker().image().scram_credentials().map(|(user, _)| user.name.clone()).collect::<Vec<_>>(), ["f"]);
+    assert_eq!(broker.server().broker().node.image().scram_credentials().map(|(user, _)| user.name.clone()).collect::<Vec<_>>(), ["f"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,7 +249,7 @@ async fn oversized_and_stalled_logins_are_closed_while_others_are_served() {
     for client in stalled {
         client.closed().await.unwrap();
     }
-    assert_eq!((started.elapsed().as_secs(), broker.server().broker().admission.held()), (10, 0));
+    assert_eq!((started.elapsed().as_secs(), broker.server().broker().node.admission.held()), (10, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,7 +265,7 @@ async fn oversized_and_stalled_tls_handshakes_are_closed() {
         while client.stream().read(&mut [0; 64]).await.is_ok_and(|count| count > 0) {}
         assert_eq!(started.elapsed().as_secs(), seconds, "{bytes:?}");
     }
-    assert_eq!(broker.server().broker().metrics.authentications_failed.get(), 4);
+    assert_eq!(broker.server().broker().node.metrics.authentications_failed.get(), 4);
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn ten_thousand_failed_logins_leave_nothing_behind() {
     };
     runtime.block_on(round(0));
     let allocated = allocation_counter::measure(|| (1..50).for_each(|number| runtime.block_on(round(number))));
-    assert_eq!(broker.server().broker().metrics.authentications_failed.get(), 10_000);
+    assert_eq!(broker.server().broker().node.metrics.authentications_failed.get(), 10_000);
     assert!(allocated.bytes_current < 256 << 10, "{allocated:?}");
 }
 

@@ -133,7 +133,7 @@ fn no_committed_change_is_missing_or_called_a_failure_whichever_node_dies() {
                 cluster.restart(victim).await;
             }
             let events = events(&cluster).await;
-            let image = cluster.inspect(1, |server| server.broker().image()).unwrap();
+            let image = cluster.inspect(1, |server| server.broker().node.image()).unwrap();
             for name in (0..15).map(|number| format!("t{number}")) {
                 let outcomes: Vec<_> = events
                     .iter()

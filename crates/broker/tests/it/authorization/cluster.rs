@@ -40,7 +40,7 @@ fn the_offsets_topic_is_created_for_a_client_that_may_not_create_topics() {
         let mut secured = with_separate_controller().await;
         let (mut user, find) = (secured.user().await, FindCoordinatorRequest { key: GROUP.to_owned(), ..Default::default() });
         user.call(&find, 3).await.unwrap();
-        assert_eq!(secured.cluster.inspect(1, |server| server.broker().image().topics_with_held().count()), Some(0));
+        assert_eq!(secured.cluster.inspect(1, |server| server.broker().node.image().topics_with_held().count()), Some(0));
         secured.allow(Describe, Group, GROUP).await;
         assert_eq!(errors(&user.call(&find, 3).await.unwrap()), []);
     });
@@ -71,9 +71,9 @@ fn a_node_without_cluster_action_gets_no_metadata() {
         let unknown = secured.cluster.add_node(secured.cluster.roles(2), &[]);
         secured.cluster.begin_start(unknown);
         crate::pause(Duration::from_secs(5)).await;
-        let seen = secured
-            .cluster
-            .inspect(1, |server| (server.broker().image().brokers().count(), server.broker().metrics.authorization_denials.get() > 0));
+        let seen = secured.cluster.inspect(1, |server| {
+            (server.broker().node.image().brokers().count(), server.broker().node.metrics.authorization_denials.get() > 0)
+        });
         assert_eq!(seen, Some((2, true)));
         let mut user = secured.user_at(secured.cluster.controller_address(1)).await;
         let describe = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };

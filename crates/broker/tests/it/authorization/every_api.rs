@@ -94,9 +94,9 @@ fn is_denied(response: &AnyResponse) -> bool {
 pub(super) async fn state(secured: &mut Secured) -> String {
     let group = secured.admin.call(&DescribeGroupsRequest { groups: vec![GROUP.to_owned()], ..Default::default() }, 5).await.unwrap();
     let stored = secured.cluster.inspect(1, |server| {
-        let (broker, hosted) = (server.broker(), server.broker().partitions.hosted());
+        let (broker, hosted) = (server.broker(), server.broker().replicas.partitions.hosted());
         let logs = hosted.topics().flat_map(|topic| topic.partitions().map(|log| (topic.name.clone(), log.log_start(), log.log_end())));
-        (broker.image().offset(), logs.collect::<Vec<_>>())
+        (broker.node.image().offset(), logs.collect::<Vec<_>>())
     });
     format!("{:?} {group:?}", stored.unwrap())
 }

@@ -68,7 +68,7 @@ fn each_topic_of_a_request_is_checked_alone_and_existence_does_not_leak() {
             errors(&deleted),
             [TopicAuthorizationFailed, TopicAuthorizationFailed, TopicAuthorizationFailed, UnknownTopicOrPartition]
         );
-        let denials = secured.cluster.inspect(1, |server| server.broker().metrics.authorization_denials.get());
+        let denials = secured.cluster.inspect(1, |server| server.broker().node.metrics.authorization_denials.get());
         assert_eq!(denials, Some(9));
     });
 }

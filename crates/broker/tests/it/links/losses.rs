@@ -18,7 +18,7 @@ fn has_no_source(link: &LinkStatus) -> bool {
 }
 
 fn feature_level(pair: &Pair) -> i16 {
-    pair.target.inspect(TARGET, |server| server.broker().image().feature_level(LINK_FEATURE)).unwrap()
+    pair.target.inspect(TARGET, |server| server.broker().node.image().feature_level(LINK_FEATURE)).unwrap()
 }
 
 /// The source has four records in `a` that the paused link lacks, and has created `recreated` again.

@@ -177,7 +177,7 @@ fn the_options_of_a_group_that_has_not_run_are_copied() {
         assert_eq!(call(&pair.source, &configure, 1).await.responses[0].error_code, 0);
         command(&pair.target, links::create(NAME, &pair.source.bootstrap())).await.unwrap();
         let group = milena_engine::metadata::ConfigResource::group("later");
-        let has_options = || pair.target.inspect(TARGET, |server| server.broker().image().configs(&group).is_some()).unwrap();
+        let has_options = || pair.target.inspect(TARGET, |server| server.broker().node.image().configs(&group).is_some()).unwrap();
         pair.target.wait_for("the options", async || has_options().then_some(())).await;
     });
 }
@@ -248,7 +248,7 @@ fn a_new_copy_has_its_acls_at_once_and_an_open_one_is_reported() {
         };
         call(&pair.source, &CreateAclsRequest { creations, ..Default::default() }, 3).await;
         pair.source.create_topic("closed", 1, 1, &[]).await;
-        let image = || pair.target.inspect(TARGET, |server| server.broker().image()).unwrap();
+        let image = || pair.target.inspect(TARGET, |server| server.broker().node.image()).unwrap();
         let acls = pair.target.wait_for("the copy", async || Some(image()).filter(|it| it.topic("closed").is_some())).await.acls().len();
         assert_eq!(acls, 1);
     });

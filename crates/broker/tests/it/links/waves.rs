@@ -80,7 +80,7 @@ fn a_group_that_has_moved_gets_the_offsets_of_a_later_wave() {
         // Its member must never find the new copy without an offset, since it would then skip to the end.
         let watch = async {
             while offset_in(target, "b").await != (0, 2) {
-                let exists = target.inspect(TARGET, |server| server.broker().image().topic("b").is_some()).unwrap();
+                let exists = target.inspect(TARGET, |server| server.broker().node.image().topic("b").is_some()).unwrap();
                 assert!(!exists || offset_in(target, "b").await != (0, -1));
                 crate::pause(Duration::from_millis(2)).await;
             }

@@ -36,7 +36,7 @@ async fn put(cluster: &TestCluster, key: &str, value: Option<&str>) {
 
 /// What the node's process has reported since it started.
 fn assert_no_damage(cluster: &TestCluster, node: i32, history: &[String]) {
-    let found = cluster.inspect(node, |server| server.broker().metrics.damage_found.get()).unwrap();
+    let found = cluster.inspect(node, |server| server.broker().node.metrics.damage_found.get()).unwrap();
     assert_eq!(found, 0, "node {node} after {history:?}");
 }
 

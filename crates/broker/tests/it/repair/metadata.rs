@@ -118,7 +118,7 @@ fn a_survivor_founds_a_quorum_that_the_old_voters_cannot_split() {
         cluster.kill(1).await;
         cluster.restart(1).await;
         let retention =
-            |server: &milena_broker::server::Server| server.broker().image().topic_configs(TOPIC).map(|it| it["retention.ms"].clone());
+            |server: &milena_broker::server::Server| server.broker().node.image().topic_configs(TOPIC).map(|it| it["retention.ms"].clone());
         assert_eq!(cluster.inspect(1, retention).flatten().as_deref(), Some("123456789"));
         cluster.create_topic("new", 1, 1, &[]).await;
 

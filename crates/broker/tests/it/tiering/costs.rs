@@ -31,8 +31,7 @@ fn requests_after(segments: i64) -> u64 {
             all.insert(manifest_name.clone(), manifest.to_bytes().into());
         });
         let cluster = builder().second_cluster().combined(1).options(&[("milena.tier.verify.requests.per.minute", "100000")]).start().await;
-        let restore = StorageRequest::RestoreBackup { execute: true, topic: None };
-        assert_eq!(cluster.storage(11, &restore).await.unwrap().refusal, None);
+        cluster.start_restore(Default::default()).await.unwrap();
         cluster.wait_for("the background verification", async || (report(&cluster, 11).await.unverified == 0).then_some(())).await;
         assert_eq!(verify(&cluster, Depth::None).await, "");
         let store = cluster.network().store();

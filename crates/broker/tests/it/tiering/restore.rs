@@ -15,9 +15,8 @@ async fn call_coordinator<R: milena_testkit::Request>(cluster: &TestCluster, req
     cluster.client(Some(found.node_id).filter(|_| found.error_code == 0)?).await.call(request, version).await.ok()
 }
 
-/// As the client of release 0.3.0 does it.
 async fn restore(cluster: &TestCluster) -> Option<String> {
-    cluster.storage(cluster.broker_ids()[0], &StorageRequest::RestoreBackup { execute: true, topic: None }).await.unwrap().refusal
+    cluster.start_restore(Default::default()).await.err()
 }
 
 #[test]
@@ -122,8 +121,8 @@ fn one_topic_is_restored_first_and_the_others_later() {
         lost.kill(1).await;
         let cluster = builder().second_cluster().combined(1).start().await;
         for (topic, is_refused) in [("unknown", true), (TOPIC, false)] {
-            let request = StorageRequest::RestoreBackup { execute: true, topic: Some(topic.to_owned()) };
-            assert_eq!(cluster.storage(11, &request).await.unwrap().refusal.is_some(), is_refused);
+            let options = RestoreOptions { topic: Some(topic.to_owned()), ..RestoreOptions::default() };
+            assert_eq!(cluster.start_restore(options).await.is_err(), is_refused);
         }
         assert_serves(&cluster, 0..10).await;
         sleep(&cluster, 2).await;
@@ -490,8 +489,7 @@ fn a_rehearsal_tolerates_the_deletions_of_the_running_owner() {
     simulate(25, async {
         let owner = evicted(1, &[], 60).await;
         let rehearsal = builder().second_cluster().combined(1).start().await;
-        let mut options = RestoreOptions::default();
-        options.is_rehearsal = true;
+        let options = RestoreOptions { is_rehearsal: true, ..RestoreOptions::default() };
         let preview = Box::pin(milena_admin::storage::restore::preview(&rehearsal, options)).await.unwrap();
         let before = stored_bytes(&owner);
         delete_records(&owner, 40).await;

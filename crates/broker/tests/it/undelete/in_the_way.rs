@@ -71,7 +71,8 @@ fn an_undelete_swaps_with_a_successor_and_its_producer_continues() {
 fn a_held_topic_keeps_no_file_open() {
     simulate(3, async {
         let (mut cluster, mut client) = single_node(&[]).await;
-        let open_files = |cluster: &TestCluster| cluster.inspect(1, |server| server.broker().log_directories.open_files().kept()).unwrap();
+        let open_files =
+            |cluster: &TestCluster| cluster.inspect(1, |server| server.broker().replicas.log_directories.open_files().kept()).unwrap();
         door::create(&mut client, "orders", 20, &[]).await;
         assert_eq!(send(&mut client, 0).await, ErrorCode::None);
         assert!(open_files(&cluster) > 0);

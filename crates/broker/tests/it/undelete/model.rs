@@ -61,7 +61,7 @@ impl World {
 
     /// Waits until every running node has the topic under `name`, or has no such name.
     async fn settle(&self, name: &str, id: Option<[u8; 16]>) -> Option<[u8; 16]> {
-        let on = |node| self.cluster.inspect(node, |server| server.broker().image().topic(name).map(|topic| topic.id.0));
+        let on = |node| self.cluster.inspect(node, |server| server.broker().node.image().topic(name).map(|topic| topic.id.0));
         let agree = async || {
             let seen: BTreeSet<_> = self.cluster.ids().into_iter().filter(|node| Some(*node) != self.down).map(on).collect();
             seen.first().copied().flatten().filter(|first| seen.len() == 1 && (id.is_none() || *first == id))
@@ -145,9 +145,9 @@ impl World {
     /// Moves a held topic off one of its brokers.
     async fn reassign(&self, id: [u8; 16]) {
         let node = self.cluster.ids().into_iter().find(|id| Some(*id) != self.down).unwrap();
-        let name = self
-            .cluster
-            .inspect(node, |server| server.broker().image().topic_or_held(milena_engine::types::TopicId(id)).unwrap().name.to_string());
+        let name = self.cluster.inspect(node, |server| {
+            server.broker().node.image().topic_or_held(milena_engine::types::TopicId(id)).unwrap().name.to_string()
+        });
         let mut replicas = self.cluster.ids();
         replicas.remove(self.down.map_or(self.below(4), |down| down as usize - 1));
         let topics: Vec<ReassignableTopic> = one! { name: name.unwrap(), partitions: one! { replicas: Some(replicas) } };
@@ -174,7 +174,7 @@ impl World {
 
     async fn wait_until_in_sync(&self) {
         let is_in_sync = |server: &milena_broker::server::Server| {
-            let image = server.broker().image();
+            let image = server.broker().node.image();
             image.topics_with_held().flat_map(|topic| topic.partitions.values()).all(|it| it.isr.len() == it.replicas.len())
         };
         self.cluster

@@ -51,7 +51,6 @@ fn byte_order_marks_select_the_encoding() {
     broker.pipe("produce t", "\u{feff}third\n".as_bytes()).succeeded();
     broker.pipe("produce t --input raw", b"\xff\xfe\n").succeeded();
     assert_eq!(broker.tool("consume t -e").succeeded().bytes, b"first\nsecond\nthird\n\xff\xfe\n");
-    assert!(broker.pipe("produce t", &utf16[2..]).succeeded().stderr.contains("looks like UTF-16"));
 }
 
 #[test]

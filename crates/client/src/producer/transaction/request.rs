@@ -137,7 +137,7 @@ impl Coordinator<'_> {
             group_id: group.group_id().to_owned(),
             producer_id: session.identity.id,
             producer_epoch: session.identity.epoch,
-            generation_id: group.current_generation(offsets.keys()).unwrap_or(group.generation()),
+            generation_id_or_member_epoch: group.current_generation(offsets.keys()).unwrap_or(group.generation()),
             member_id: group.member_id().to_owned(),
             group_instance_id: group.instance_id().map(str::to_owned),
             topics: topics.map(|(name, partitions)| TxnOffsetCommitRequestTopic { name, partitions, ..Default::default() }).collect(),

@@ -20,8 +20,6 @@ type ByName = RedBlackTreeMapSync<String, ByPrincipal>;
 pub struct Acls {
     by_id: RedBlackTreeMapSync<AclId, Arc<Acl>>,
     by_type: RedBlackTreeMapSync<AclResourceType, Patterns>,
-    /// Follows the feature level.
-    enforces_subnets: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -53,18 +51,9 @@ impl Acls {
         self.by_id.is_empty()
     }
 
-    /// Whether a host that is a subnet matches the addresses in it.
-    pub fn enforces_subnets(&self) -> bool {
-        self.enforces_subnets
-    }
-
-    pub(in crate::metadata) fn enforce_subnets(&mut self, is_on: bool) {
-        self.enforces_subnets = is_on;
-    }
-
     /// The ACLs that match no client. `has_groups` says whether a listener reads the groups of its clients.
     pub fn without_effect(&self, has_groups: bool) -> impl Iterator<Item = (&Acl, NoEffect)> {
-        let support = AclSupport { subnets: self.enforces_subnets, groups: has_groups };
+        let support = AclSupport { subnets: true, groups: has_groups };
         self.by_id.values().filter_map(move |acl| Some((&**acl, support.lacks_effect(&acl.principal, &acl.host, acl.named_topic())?)))
     }
 

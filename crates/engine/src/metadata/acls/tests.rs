@@ -154,35 +154,23 @@ fn a_stored_acl_with_an_unknown_element_is_an_error() {
 }
 
 #[test]
-fn the_first_subnet_opens_the_gate_only_if_that_changes_no_other_decision() {
-    use crate::metadata::brokers::tests::start;
-    use crate::metadata::{RegisterBroker, features_of_release};
-    use crate::types::BrokerId;
+fn the_first_subnet_finalizes_its_level_although_a_voter_is_silent() {
     let subnet = |number: u8| vec![acl(&format!("DENY User:* ALL TOPIC t 10.{number}.0.0/16"))];
-    let old_broker: fn(&mut Metadata) = |metadata| {
-        step(metadata, Request::RegisterBroker(RegisterBroker { features: features_of_release(Some("0.9.0")), ..start(2, 9) }));
-    };
-    let old_voter: fn(&mut Metadata) = |metadata| metadata.report_voters([(BrokerId(7), Some(features_of_release(Some("0.9.0"))))].into());
-    let silent_voter: fn(&mut Metadata) = |metadata| metadata.report_voters([(BrokerId(7), None)].into());
-    for obstruct in [old_broker, old_voter, silent_voter] {
-        let mut mixed = with_brokers(&[1]);
-        obstruct(&mut mixed);
-        assert_eq!(create(&mut mixed, subnet(1)), (vec![Ok(())], 1));
-        assert_eq!(mixed.image().acls().without_effect(false).count(), 1);
-    }
+    let mut metadata = with_brokers(&[1]);
+    metadata.report_voters([(crate::types::BrokerId(7), None)].into());
+    assert_eq!(create(&mut metadata, vec![acl("DENY User:* ALL TOPIC t 10.0.0.0/33")]), (vec![Ok(())], 1));
+    assert_eq!(metadata.image().migration_records(), []);
+    assert_eq!(create(&mut metadata, subnet(1)), (vec![Ok(())], 2));
+    assert_eq!(create(&mut metadata, subnet(2)), (vec![Ok(())], 1));
+    assert_eq!(metadata.image().acls().without_effect(false).count(), 1);
+}
 
-    let mut upgraded = with_brokers(&[1]);
-    upgraded.replay(&Record::Acl { id: id(0), acl: subnet(1).pop() });
-    assert_eq!(create(&mut upgraded, subnet(1)), (vec![Ok(())], 0));
-    assert_eq!(create(&mut upgraded, subnet(2)), (vec![Ok(())], 1));
-    assert!(matches!(upgraded.image().subnet_obstacle(), Some(SubnetObstacle::Stored { count: 2, .. })));
-    delete(&mut upgraded, vec![any()]);
-    assert_eq!(create(&mut upgraded, vec![acl("DENY User:* ALL TOPIC t 10.0.0.0/33")]), (vec![Ok(())], 1));
-    assert!(!upgraded.image().acls().enforces_subnets());
-    assert_eq!(create(&mut upgraded, subnet(2)), (vec![Ok(())], 2));
-    assert_eq!(create(&mut upgraded, subnet(3)), (vec![Ok(())], 1));
-    let mut rebuilt = Image::default();
-    upgraded.image().records().for_each(|record| rebuilt.apply(&record));
-    assert!(rebuilt.acls().enforces_subnets());
-    assert_eq!(rebuilt.acls().without_effect(false).count(), 1);
+#[test]
+fn a_subnet_that_was_stored_without_its_level_gets_it_once() {
+    let mut metadata = with_brokers(&[1]);
+    metadata.replay(&Record::Acl { id: id(0), acl: Some(acl("DENY User:* ALL TOPIC t 10.0.0.0/16")) });
+    let level = Record::FeatureLevel { name: milena_config::acl::SUBNET_FEATURE.to_owned(), level: 1 };
+    assert_eq!(metadata.image().migration_records(), std::slice::from_ref(&level));
+    metadata.replay(&level);
+    assert_eq!(metadata.image().migration_records(), []);
 }

@@ -1,9 +1,10 @@
 //! What stands against carrying a Kafka's directory, in words for who has to remove it.
 
+use milena_config::releases;
 use milena_protocol::Uuid;
 
 use super::{METADATA_LOWEST, METADATA_VERSION};
-use crate::metadata::{DirectoryId, releases};
+use crate::metadata::DirectoryId;
 use crate::types::BrokerId;
 
 /// Names that a message lists at most.

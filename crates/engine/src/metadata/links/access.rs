@@ -93,7 +93,7 @@ impl Metadata {
     pub(super) fn copy_access(&self, link: &Link, access: SourceAccess) -> Copied {
         let mut copied = Copied::default();
         access.acls.iter().for_each(|acls| self.copy_acls(link, acls, &access.new_topics, &mut copied));
-        let gate = self.open_subnet_gate(&copied.0);
+        let gate = self.image.subnet_level_for(&copied.0);
         copied.0.splice(0..0, gate);
         access.quotas.iter().for_each(|quotas| self.copy_quotas(link, quotas, &mut copied));
         let settings = self.cluster_settings();

@@ -9,7 +9,7 @@ use super::stored::{
 use super::topics::raised;
 use super::{CopiedState, Link, LinkChange, LinkConnection, LinkError, LinkNotice, LinkSpec, LinkState, LinkStep};
 use crate::metadata::configs::MAX_TEXT;
-use crate::metadata::gates::{self, GateError};
+use crate::metadata::gates;
 use crate::metadata::producer_ids::RANDOM_IDS;
 use crate::metadata::{ConfigResource, Metadata, Record, Reply, check_topic_name};
 use crate::planted::Planted;
@@ -41,7 +41,7 @@ impl Metadata {
     fn decide_link(&self, now: Timestamp, LinkChange { name, generation, random, step }: LinkChange) -> Decided {
         use LinkState::{Active, FailedOver, FailingOver, Frozen, Paused, Promoted};
         let Some(link) = self.image.link(&name) else {
-            let (LinkStep::Create { spec, connection } | LinkStep::CreateExcluding { spec, connection }) = step else {
+            let LinkStep::Create { spec, connection } = step else {
                 return Err(LinkError::Unknown(name));
             };
             return Ok((self.create_link(now, name, (*spec, &connection), random)?, Vec::new()));
@@ -52,7 +52,7 @@ impl Metadata {
         let enter =
             |state| stored::link_records(&self.image, &Link { state, generation: link.generation + 1, changed_at: now, ..link.clone() });
         let records = match (step, link.state) {
-            (LinkStep::Create { .. } | LinkStep::CreateExcluding { .. }, _) => return Err(LinkError::Exists(name)),
+            (LinkStep::Create { .. }, _) => return Err(LinkError::Exists(name)),
             (LinkStep::Select { topics, exclude, groups }, Active | Paused) => {
                 self.select(&link, LinkSpec { topics, exclude, groups, ..link.spec.clone() })?
             }
@@ -73,7 +73,7 @@ impl Metadata {
             (LinkStep::NoteCopies(notes), Active | Paused) => {
                 notes.into_iter().filter_map(|note| stored::note_record(&self.image, &name, note)).collect()
             }
-            (LinkStep::NoteStops(causes), Active | Paused) => self.note_stops(&link, &causes)?,
+            (LinkStep::NoteStops(causes), Active | Paused) => self.note_stops(&link, &causes),
             (LinkStep::Promote(copied), Frozen) => [
                 enter(Promoted),
                 self.end_copying(&link, &copied, 1)?,
@@ -101,11 +101,7 @@ impl Metadata {
         let (image, (spec, connection)) = (&self.image, given);
         self.check_new_link(&name)?;
         let higher_level = self.check_selection(&spec)?;
-        let level = self.open_gate(image, gates::LINKS).map_err(|error| match error {
-            // A forwarding broker of release 0.3.0 can decode only this form.
-            GateError::OldBroker { id, .. } => LinkError::OldBroker(id.get()),
-            other => LinkError::Gate(other.to_string()),
-        })?;
+        let level = image.level_record(gates::LINKS);
         let index = resource(INDEX, "");
         let mut records = vec![stored::set(&index, &format!("{LINK}{name}"), "")];
         if !image.has_been_linked() {

@@ -44,7 +44,6 @@ pub const LINK_FEATURE: &str = "milena.link.version";
 
 /// A link as the metadata holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Link {
     pub name: String,
     pub spec: LinkSpec,
@@ -131,12 +130,9 @@ pub struct LinkChange {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkStep {
+    /// A broker of the previous release sends the alias.
+    #[serde(alias = "CreateExcluding")]
     Create {
-        spec: Box<LinkSpec>,
-        connection: LinkConnection,
-    },
-    /// As `Create`. A controller of release 0.3.0 cannot decode it, whereas it would ignore the exclusion in that step.
-    CreateExcluding {
         spec: Box<LinkSpec>,
         connection: LinkConnection,
     },
@@ -167,7 +163,7 @@ pub enum LinkStep {
     Promote(CopiedState),
     BeginFailover(CopiedState),
     CompleteFailover,
-    /// Replaces the causes, by topic name, for which the source's topic cannot be copied. Release 0.9.0 cannot decode it.
+    /// Replaces the causes, by topic name, for which the source's topic cannot be copied.
     NoteStops(BTreeMap<String, String>),
 }
 
@@ -175,9 +171,15 @@ pub enum LinkStep {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyNote {
     /// The partition's history differs from the source's, so it is never copied again.
-    Diverged { topic: String, partition: i32, cause: String },
-    /// Release 0.3.0 sends `None` for a topic that is not compacted.
-    Checkpoint { topic: String, checkpoint: Option<CopyCheckpoint> },
+    Diverged {
+        topic: String,
+        partition: i32,
+        cause: String,
+    },
+    Checkpoint {
+        topic: String,
+        checkpoint: Option<CopyCheckpoint>,
+    },
 }
 
 /// A time up to which a copy has missed no tombstone and no transaction marker.
@@ -202,7 +204,7 @@ pub struct CopiedState {
     /// What a failover loses, in the broker's encoding. It is stored if every node has the feature, and ignored otherwise.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub report: String,
-    /// For how many milliseconds the retention of these topics is paused. Release 0.10.0 ignores it.
+    /// For how many milliseconds the retention of these topics is paused.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retention_pauses: BTreeMap<String, i64>,
 }
@@ -237,8 +239,6 @@ pub enum LinkError {
     TooMany(usize),
     #[error("the link's settings exceed the limit of {0} bytes")]
     TooLarge(usize),
-    #[error("broker {0} runs a release without cluster links; upgrade or unregister it")]
-    OldBroker(i32),
     #[error("the link is {}", .0.name())]
     State(LinkState),
     #[error("the link changed meanwhile; try again")]
@@ -249,6 +249,7 @@ pub enum LinkError {
     DeletionDisabled,
     #[error("the producer IDs or leader epochs are exhausted")]
     Exhausted,
+    /// Only a controller of the previous release returns it.
     #[error("{0}")]
     Gate(String),
     #[error("topic `{0}` is protected from deletion; remove milena.protection.enable on the source, or fail over and remove it here")]

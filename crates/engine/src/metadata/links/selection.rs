@@ -31,7 +31,7 @@ impl Metadata {
         if spec.exclude.is_empty() {
             return Ok(None);
         }
-        self.open_gate(&self.image, gates::LINK_EXCLUSIONS).map_err(|error| LinkError::Gate(error.to_string()))
+        Ok(self.image.level_record(gates::LINK_EXCLUSIONS))
     }
 
     /// The copies stay read-only throughout (K1), and their groups stay held.

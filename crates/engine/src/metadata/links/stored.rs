@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use super::{CopyCheckpoint, CopyNote, LINK_FEATURE, Link, LinkConnection, LinkSpec, LinkState, SourceAcl};
 use crate::metadata::configs::MAX_TEXT;
-use crate::metadata::gates::LINK_EXCLUSIONS;
 use crate::metadata::{ConfigKind, ConfigResource, Image, Record, Topic};
 use crate::replica::link::LinkMode;
 use crate::types::{Offset, PartitionIndex, ProducerId, Timestamp, TopicId};
@@ -48,7 +47,6 @@ pub(super) type Values = BTreeMap<String, String>;
 
 /// A topic that a link created.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LinkedTopic {
     pub topic: Arc<Topic>,
     /// `NONE` if the source has no topic IDs.
@@ -177,10 +175,7 @@ impl Image {
     /// Whether a new copy lacks the offsets of the source's groups. The driver stores its first checkpoint once it has copied them.
     pub fn awaits_group_offsets(&self, topic: &str) -> bool {
         let Some(id) = self.has_been_linked().then(|| self.topic(topic)).flatten().map(|topic| topic.id) else { return false };
-        let is_new =
-            self.link_mode(id) == LinkMode::Copying && self.configs(&topic_resource(id)).and_then(|it| checkpoint_in(it)).is_none();
-        // A driver of release 0.3.0 stores checkpoints only for compacted topics.
-        is_new && self.brokers().all(|broker| LINK_EXCLUSIONS.is_among(&broker.features))
+        self.link_mode(id) == LinkMode::Copying && self.configs(&topic_resource(id)).and_then(|it| checkpoint_in(it)).is_none()
     }
 
     /// Where the copied records end, if a failover has ended the partition's link.

@@ -136,15 +136,6 @@ fn a_topic_id_is_linked_once() {
 }
 
 #[test]
-fn a_broker_without_links_blocks_the_first_one() {
-    let mut metadata = with_brokers(&[1]);
-    let mut old = Broker::clone(metadata.image().brokers().next().unwrap());
-    old.features = vec![BrokerFeature { name: "metadata.version".to_owned(), lowest: 7, highest: 30 }];
-    metadata.replay(&Record::RegisterBroker(old));
-    assert_eq!(change(&mut metadata, None, create()), Err(LinkError::OldBroker(1)));
-}
-
-#[test]
 fn a_link_removes_only_its_own_acls_and_quotas() {
     let mut metadata = linked();
     let quota = |user: &str| SourceQuota {
@@ -329,12 +320,11 @@ fn a_new_topic_waits_for_an_acl_that_a_promoted_topic_keeps_unchanged() {
 }
 
 #[test]
-fn a_failover_stores_its_report_if_every_node_has_the_feature_and_goes_on_otherwise() {
-    let report = "é".repeat(40_000);
-    for (silent_voter, is_stored) in [(2, true), (7, false)] {
+fn a_failover_stores_its_report_unless_it_is_too_large() {
+    for (length, is_stored) in [(40_000, true), (1 << 20, false)] {
+        let report = "é".repeat(length);
         let mut metadata = linked();
         change(&mut metadata, None, LinkStep::Freeze).unwrap();
-        metadata.report_voters([(crate::types::BrokerId(silent_voter), None)].into());
         let copied = CopiedState { ends: [("orders".to_owned(), vec![9])].into(), report: report.clone(), ..no_transactions() };
         change(&mut metadata, None, LinkStep::BeginFailover(copied)).unwrap();
         change(&mut metadata, None, LinkStep::CompleteFailover).unwrap();

@@ -137,7 +137,7 @@ impl Copying<'_> {
         let ask =
             CreateTopic { name: source.name.clone(), topic_id, num_partitions: count, replication_factor, assignments: vec![], configs };
         let ask = tiered_by_default(&ask, &self.settings).unwrap_or(CreateTopic { configs: vec![], ..ask });
-        let ask = self.metadata.with_default_durability(&self.image, ask, &self.settings);
+        let ask = Metadata::with_default_durability(ask, &self.settings);
         let created = self.metadata.create_topic(&self.image, &ask, &self.settings, self.placement_start(), self.budget);
         let (_, records) = created.map_err(|error| format!("it cannot be created: {error}"))?;
         let resource = stored::topic_resource(topic_id);

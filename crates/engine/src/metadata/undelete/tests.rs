@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::metadata::Request;
 use crate::metadata::brokers::tests::{step, with_brokers};
 use crate::metadata::{CreateTopic, CreateTopics, DeleteTopics, Delta, TopicRef, decode_entry, encode_entry};
 
@@ -48,15 +49,6 @@ proptest! {
 }
 
 #[test]
-fn a_voter_that_is_down_does_not_prevent_the_first_deletion_in_a_new_cluster() {
-    let mut metadata = founded();
-    create(&mut metadata, "t", TopicId([1; 16]), 1);
-    metadata.report_voters([(crate::types::BrokerId(7), None)].into());
-    delete(&mut metadata, "t");
-    assert_eq!((metadata.image().held_topics().len(), metadata.image().feature_level(UNDELETE.feature)), (1, 1));
-}
-
-#[test]
 fn a_backup_lists_a_held_topic_as_deleted() {
     let mut metadata = founded();
     create(&mut metadata, "t", TopicId([1; 16]), 1);
@@ -71,7 +63,7 @@ fn the_oldest_topics_give_way_beyond_the_limit_of_partitions() {
     for number in 1..=11 {
         create(&mut metadata, "t", TopicId([number; 16]), 10_000);
         let topic = metadata.image().topic("t").unwrap().clone();
-        let records = metadata.deletion(Timestamp(number.into()), NEW_CLUSTER_PERIOD, &topic, &[]).unwrap();
+        let records = metadata.deletion(Timestamp(number.into()), NEW_CLUSTER_PERIOD, &topic, &[]);
         records.iter().for_each(|record| metadata.replay(record));
     }
     assert_eq!(metadata.sweep_held(Now::default()), [Record::RemoveTopic { topic_id: TopicId([1; 16]) }]);

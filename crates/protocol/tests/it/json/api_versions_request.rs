@@ -15,6 +15,12 @@ pub(crate) fn json(it: &ApiVersionsRequest, version: i16) -> Value {
     if version >= 3 {
         out.put("clientSoftwareVersion", form::text(&it.client_software_version));
     }
+    if version >= 5 {
+        out.put("clusterId", form::nullable(it.cluster_id.as_ref(), form::text));
+    }
+    if version >= 5 {
+        out.put("nodeId", form::number(&it.node_id));
+    }
     out.unknown(&it.unknown_tagged_fields);
     out.done()
 }

@@ -15,10 +15,13 @@ pub(crate) fn json(it: &DeleteGroupsResponse, version: i16) -> Value {
     out.done()
 }
 
-fn deletable_group_result_json(it: &DeletableGroupResult, _: i16) -> Value {
+fn deletable_group_result_json(it: &DeletableGroupResult, version: i16) -> Value {
     let mut out = Object::default();
     out.put("groupId", form::text(&it.group_id));
     out.put("errorCode", form::number(&it.error_code));
+    if version >= 3 {
+        out.put("errorMessage", form::nullable(it.error_message.as_ref(), form::text));
+    }
     out.unknown(&it.unknown_tagged_fields);
     out.done()
 }

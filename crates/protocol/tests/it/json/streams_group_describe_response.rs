@@ -26,6 +26,15 @@ fn described_group_json(it: &DescribedGroup, version: i16) -> Value {
     out.put("topology", form::nullable(it.topology.as_ref(), |it| topology_json(it, version)));
     out.put("members", form::array(&it.members, |it| member_json(it, version)));
     out.put("authorizedOperations", form::number(&it.authorized_operations));
+    if version >= 1 {
+        out.put("topologyDescription", form::nullable(it.topology_description.as_ref(), |it| topology_description_json(it, version)));
+    }
+    if version >= 1 {
+        out.put("topologyDescriptionStatus", form::number(&it.topology_description_status));
+    }
+    if version >= 1 {
+        out.put("assignorName", form::nullable(it.assignor_name.as_ref(), form::text));
+    }
     out.unknown(&it.unknown_tagged_fields);
     out.done()
 }
@@ -118,6 +127,42 @@ fn topic_info_json(it: &TopicInfo, version: i16) -> Value {
     out.put("partitions", form::number(&it.partitions));
     out.put("replicationFactor", form::number(&it.replication_factor));
     out.put("topicConfigs", form::array(&it.topic_configs, |it| key_value_json(it, version)));
+    out.unknown(&it.unknown_tagged_fields);
+    out.done()
+}
+
+fn topology_description_json(it: &TopologyDescription, version: i16) -> Value {
+    let mut out = Object::default();
+    out.put("subtopologies", form::array(&it.subtopologies, |it| topology_description_subtopology_json(it, version)));
+    out.put("globalStores", form::array(&it.global_stores, |it| topology_description_global_store_json(it, version)));
+    out.unknown(&it.unknown_tagged_fields);
+    out.done()
+}
+
+fn topology_description_subtopology_json(it: &TopologyDescriptionSubtopology, version: i16) -> Value {
+    let mut out = Object::default();
+    out.put("subtopologyId", form::text(&it.subtopology_id));
+    out.put("nodes", form::array(&it.nodes, |it| topology_description_node_json(it, version)));
+    out.unknown(&it.unknown_tagged_fields);
+    out.done()
+}
+
+fn topology_description_node_json(it: &TopologyDescriptionNode, _: i16) -> Value {
+    let mut out = Object::default();
+    out.put("name", form::text(&it.name));
+    out.put("nodeType", form::number(&it.node_type));
+    out.put("sourceTopics", form::array(&it.source_topics, form::text));
+    out.put("sinkTopic", form::nullable(it.sink_topic.as_ref(), form::text));
+    out.put("stores", form::array(&it.stores, form::text));
+    out.put("successors", form::array(&it.successors, form::text));
+    out.unknown(&it.unknown_tagged_fields);
+    out.done()
+}
+
+fn topology_description_global_store_json(it: &TopologyDescriptionGlobalStore, version: i16) -> Value {
+    let mut out = Object::default();
+    out.put("source", topology_description_node_json(&it.source, version));
+    out.put("processor", topology_description_node_json(&it.processor, version));
     out.unknown(&it.unknown_tagged_fields);
     out.done()
 }

@@ -15,12 +15,20 @@ pub(crate) fn json(it: &StreamsGroupHeartbeatResponse, version: i16) -> Value {
     out.put("memberId", form::text(&it.member_id));
     out.put("memberEpoch", form::number(&it.member_epoch));
     out.put("heartbeatIntervalMs", form::number(&it.heartbeat_interval_ms));
-    out.put("acceptableRecoveryLag", form::number(&it.acceptable_recovery_lag));
+    if version <= 0 {
+        out.put("acceptableRecoveryLagLegacy", form::number(&it.acceptable_recovery_lag_legacy));
+    }
     out.put("taskOffsetIntervalMs", form::number(&it.task_offset_interval_ms));
+    if version >= 1 {
+        out.put("acceptableRecoveryLag", form::number(&it.acceptable_recovery_lag));
+    }
     out.put("status", form::nullable(it.status.as_ref(), |it| form::array(it, |it| status_json(it, version))));
     out.put("activeTasks", form::nullable(it.active_tasks.as_ref(), |it| form::array(it, |it| task_ids_json(it, version))));
     out.put("standbyTasks", form::nullable(it.standby_tasks.as_ref(), |it| form::array(it, |it| task_ids_json(it, version))));
     out.put("warmupTasks", form::nullable(it.warmup_tasks.as_ref(), |it| form::array(it, |it| task_ids_json(it, version))));
+    if version >= 1 {
+        out.put("topologyDescriptionRequired", form::number(&it.topology_description_required));
+    }
     out.put("endpointInformationEpoch", form::number(&it.endpoint_information_epoch));
     out.put(
         "partitionsByUserEndpoint",

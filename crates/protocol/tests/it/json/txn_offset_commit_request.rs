@@ -14,7 +14,7 @@ pub(crate) fn json(it: &TxnOffsetCommitRequest, version: i16) -> Value {
     out.put("producerId", form::number(&it.producer_id));
     out.put("producerEpoch", form::number(&it.producer_epoch));
     if version >= 3 {
-        out.put("generationId", form::number(&it.generation_id));
+        out.put("generationIdOrMemberEpoch", form::number(&it.generation_id_or_member_epoch));
     }
     if version >= 3 {
         out.put("memberId", form::text(&it.member_id));
@@ -29,7 +29,12 @@ pub(crate) fn json(it: &TxnOffsetCommitRequest, version: i16) -> Value {
 
 fn txn_offset_commit_request_topic_json(it: &TxnOffsetCommitRequestTopic, version: i16) -> Value {
     let mut out = Object::default();
-    out.put("name", form::text(&it.name));
+    if version <= 5 {
+        out.put("name", form::text(&it.name));
+    }
+    if version >= 6 {
+        out.put("topicId", form::uuid(&it.topic_id));
+    }
     out.put("partitions", form::array(&it.partitions, |it| txn_offset_commit_request_partition_json(it, version)));
     out.unknown(&it.unknown_tagged_fields);
     out.done()

@@ -17,7 +17,12 @@ pub(crate) fn json(it: &TxnOffsetCommitResponse, version: i16) -> Value {
 
 fn txn_offset_commit_response_topic_json(it: &TxnOffsetCommitResponseTopic, version: i16) -> Value {
     let mut out = Object::default();
-    out.put("name", form::text(&it.name));
+    if version <= 5 {
+        out.put("name", form::text(&it.name));
+    }
+    if version >= 6 {
+        out.put("topicId", form::uuid(&it.topic_id));
+    }
     out.put("partitions", form::array(&it.partitions, |it| txn_offset_commit_response_partition_json(it, version)));
     out.unknown(&it.unknown_tagged_fields);
     out.done()

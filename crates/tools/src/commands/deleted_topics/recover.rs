@@ -15,7 +15,7 @@ use crate::time::utc;
 /// A record may have fitted its topic only because it was compressed, or before a limit was lowered.
 const RECORD_BYTES_MAX: &str = "33554432";
 const CAUSES: &str = "ordinary retention removed them, their period has ended, they were purged or gave way to a filling disk, \
-    their broker or tier is gone, or release 0.4.0 removed them from a segment that still has live records";
+    their broker or tier is gone, or their segment was not held";
 
 pub(super) async fn run(
     connection: &Connection,

@@ -56,9 +56,6 @@ impl Creation {
         let source = self.source.clone();
         let selection = self.selection.clone();
         let bytes_per_second = self.bytes_per_second;
-        match selection.exclude.is_empty() {
-            true => LinkRequest::Create { name, source, selection, bytes_per_second },
-            false => LinkRequest::CreateExcluding { name, source, selection, bytes_per_second },
-        }
+        LinkRequest::Create { name, source, selection, bytes_per_second }
     }
 }

@@ -108,11 +108,13 @@ impl SourceArguments {
         let mut options = profile::with_java_address(given.unwrap_or_default());
         refuse_scope_options(&options)?;
         let secrets = providers::resolve_all(&mut options, &SystemHost).map_err(|error| Failure::Setup(error.to_string()))?;
-        let mut settings = SourceSettings::default();
-        settings.bootstrap_servers = match (self.source_bootstrap_server, options.remove(SERVERS)) {
-            (Some(servers), _) | (None, Some(servers)) => servers,
-            (None, None) if self.source_config.is_none() => return Ok(None),
-            (None, None) => String::new(),
+        let mut settings = SourceSettings {
+            bootstrap_servers: match (self.source_bootstrap_server, options.remove(SERVERS)) {
+                (Some(servers), _) | (None, Some(servers)) => servers,
+                (None, None) if self.source_config.is_none() => return Ok(None),
+                (None, None) => String::new(),
+            },
+            ..SourceSettings::default()
         };
         options.retain(|name, _| !providers::is_declaration(name));
         let unused = options.extract_if(.., |name, _| name != PROTOCOL && !ClientSecurity::PROPERTIES.contains(&name.as_str()));

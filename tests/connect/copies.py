@@ -10,7 +10,7 @@ from capture import Pipeline, series
 from capture_reports import wait_for_warnings
 from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres
 from formats import committed
-from output_versions import commit_without_stamp, store
+from migration import commit_without_stamp, store
 from rig import broker
 from rig.servers import Rest, Site, stop, until
 from sink_cases import produce, wait_for_rows
@@ -554,17 +554,16 @@ def name_the_remedy_for_a_table_without_a_key(pipeline: Pipeline) -> None:
 
 
 def round_fractions_and_keep_an_older_sink_rounding(pipeline: Pipeline) -> None:
-    """Every sink rounds a fraction of a second. Only the one that was stored without an output version also rounds a number."""
+    """Every sink rounds a fraction of a second. Only the one that was stored with the mark `rounds` also rounds a number."""
     moment = "timestamp(0)" if isinstance(pipeline.database, Postgres) else "datetime"
     rows = [{"id": 1, "at": timestamp("2024-05-06 17:30:00.123456")}, {"id": 2, "price": decimal("0.26")}]
     for name in ("newer", "older"):
         pipeline.database.sql(f"CREATE TABLE {name} (id int PRIMARY KEY, at {moment}, price decimal(5,1))", "target")
         produce(pipeline, name, rows)
     config = sink_login(pipeline.database) | {"insert.mode": "upsert", "primary.key.mode": "record_key", "errors.tolerance": "all"}
-    store(pipeline, "older", config | {"topics": "older"})
+    store(pipeline, "older", config | {"topics": "older"}, {"version": 2, "rounds": True})
     pipeline.sink("newer", {"topics": "newer"})
     wait_for_rows(pipeline, "SELECT id FROM older WHERE at = '2024-05-06 17:30:00' OR price = 0.3 ORDER BY id", ["1", "2"])
-    assert pipeline.rest.call("GET", "/connectors/older/output")[1] == {"version": 2, "rounds": True}
     pipeline.wait_for_failure("newer", "add price to inexact.fields")
     wait_for_rows(pipeline, "SELECT id FROM newer", ["1"])
     assert re.search('value_altered schema="newer" field="at".*fraction of a second', pipeline.log())
@@ -572,7 +571,7 @@ def round_fractions_and_keep_an_older_sink_rounding(pipeline: Pipeline) -> None:
 
 
 def keep_a_standalone_sink_exact(pipeline: Pipeline) -> None:
-    """The older sink's offsets are from an earlier release, and it refuses to round all the same."""
+    """The older sink's offsets have no stamp, and it refuses to round all the same."""
     site, rest = pipeline.site, Rest(f"http://127.0.0.1:{broker.free_port()}")
     worker = {"bootstrap.servers": pipeline.bootstrap, "key.converter": "Json", "value.converter": "Json", "listeners": rest.url}
     files = [site.properties("standalone", worker | {"offset.storage.file.filename": "offsets"})]

@@ -177,12 +177,10 @@ def excluded_columns(site: Site, database: Postgres | MySql) -> None:
     assert copy.run("--to-end").returncode == 0
     database.sql("ALTER TABLE t DROP dropped")
     exclusions = ["--target-option", "field.exclude.list=by_sink", "--source-option", "column.exclude.list=.*by_capture"]
-    for number, atomic in ((2, "true"), (3, "false")):
-        database.sql(f"UPDATE t SET n = {number}, by_sink = {number}, by_capture = {number}")
-        done = copy.run("--to-end", "--again", "t", "--source-option", f"repair.atomic={atomic}", *exclusions)
-        assert done.returncode == 0, done.stdout
-        kept = "1" if atomic == "true" else "NULL"
-        assert database.sql("SELECT * FROM t", "target") == database.sql(f"SELECT id, n, {kept}, {kept} FROM t")
+    database.sql("UPDATE t SET n = 2, by_sink = 2, by_capture = 2")
+    copy.finish("--again", "t", *exclusions)
+    assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT id, n, 1, 1 FROM t")
+    assert "remove repair.atomic=false" in copy.run("--to-end", "--source-option", "repair.atomic=false").stdout
     assert copy.run("--to-end", "--again", "t").returncode == 0
     assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT * FROM t")
 
@@ -206,11 +204,11 @@ def retyped_keyless_table(site: Site, database: Postgres | MySql) -> None:
     copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
     assert copy.run("--to-end").returncode == 0
     database.sql("CREATE INDEX own ON t (id)", "target")
-    for column, atomic in (("a", "true"), ("b", "true"), ("c", "false")):
+    for column in ("a", "b"):
         retype = f"ALTER {column} TYPE json USING to_json({column})" if is_postgres else f"MODIFY {column} text"
         for change in ("INSERT INTO t (id) VALUES (2); DELETE FROM t WHERE id = 2", f"ALTER TABLE t {retype}"):
             database.sql(change)
-            done = copy.run("--to-end", "--source-option", f"repair.atomic={atomic}")
+            done = copy.run("--to-end")
             assert done.returncode == 0, done.stdout
             assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT * FROM t")
             found = str(database.sql(indexes, "target"))
@@ -293,7 +291,7 @@ def mysql_copy_to_postgres(site: Site) -> None:
 
 
 def postgres_shared_publication(site: Site) -> None:
-    """Three configurations that worked in release 0.5.0."""
+    """Three connectors share the default publication, or have their own."""
     database = Postgres(site)
     pipeline = Pipeline(site, database, exactly_once=False)
     database.sql("""

@@ -203,11 +203,11 @@ def unprivileged_repair(site: Site, database: Database) -> None:
     assert "sink_repair_not_atomic" not in copy.finish("--again", "orders")
 
 
-def postgres_excluded_header(site: Site) -> None:
-    """Without atomic repairs, a header tells the sink to keep an excluded column, at a repair and at the source's own truncation."""
+def postgres_excluded_truncation(site: Site) -> None:
+    """The sink keeps an excluded column, at a repair and at the source's own truncation."""
     database = Postgres(site)
     database.sql("CREATE TABLE t (id int PRIMARY KEY, hidden int); INSERT INTO t VALUES (1, 1)")
-    copy = Copy(site, site.broker(), database, database, "sql", *QUICK, "--source-option", "repair.atomic=false")
+    copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
     copy.finish()
     for number in (2, 3):
         database.sql(f"TRUNCATE t; INSERT INTO t VALUES ({number}, 1)")
@@ -295,7 +295,7 @@ def postgres_invalid_text(site: Site) -> None:
 
 
 def postgres_libpq_variables(site: Site) -> None:
-    """A new copy follows libpq's variables, also when it resumes."""
+    """A copy follows libpq's variables, also when it resumes."""
     database = Postgres(site)
     database.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
     copy = Copy(site, site.broker(), database, database, "sql")
@@ -312,7 +312,7 @@ CHECKS: dict[str, Callable[[Site], None]] = {
     for check in (
         postgres_removed_iceberg_copy,
         postgres_large_values,
-        postgres_excluded_header,
+        postgres_excluded_truncation,
         postgres_refused_copies,
         postgres18_temporal_key,
         postgres_invalid_text,

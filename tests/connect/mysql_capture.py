@@ -180,14 +180,14 @@ def snapshot_when_needed(pipeline: Pipeline, options: Mapping[str, object]) -> N
     wait_for_rows(pipeline, "plain", [1, 2, 1, 2, 3])
 
 
-def keep_the_first_releases_form(pipeline: Pipeline) -> None:
+def continue_at_the_first_releases_offset(pipeline: Pipeline) -> None:
     """The offset has the members and the counters of the first release: the first of two statements is done."""
     database = pipeline.database
     database.sql("CREATE TABLE old (a tinyint DEFAULT 1, b int, f float(7, 2), PRIMARY KEY (b, a))")
     file, pos, *_ = database.sql("SHOW BINARY LOG STATUS" if isinstance(database, MySql) else "SHOW MASTER STATUS")[0].split("\t")
     database.sql("BEGIN; INSERT INTO old VALUES (1, 1, 1); INSERT INTO old VALUES (2, 2, 2), (3, 4, 3); COMMIT")
     offset = {"file": file, "pos": int(pos), "event": 1 + isinstance(database, MySql), "row": 1, "server_id": 1, "created": None}
-    config = database.source_options() | {"topic.prefix": "first", "include.query": "true"}
+    config = database.source_options() | {"topic.prefix": "first"}
     assert (
         pipeline.rest.call(
             "POST", "/connectors", {"name": "first", "config": config | {"database.server.id": 78}, "initial_state": "STOPPED"}
@@ -197,15 +197,12 @@ def keep_the_first_releases_form(pipeline: Pipeline) -> None:
     body = {"offsets": [{"partition": {"server": "first"}, "offset": offset}]}
     until("the offset", lambda: pipeline.rest.call("PATCH", "/connectors/first/offsets", body)[0] == 200)
     pipeline.rest.call("PUT", "/connectors/first/resume")
+    pipeline.wait_for_failure("first", "set record.format=debezium")
+    assert pipeline.rest.call("PATCH", "/connectors/first/config", {"record.format": "debezium"})[0] == 200
     line = "consume --topic first.source.old --partition 0 --offset earliest --max-messages 1 --formatter-property print.key=true"
     until("the topic", lambda: pipeline.site.end_offset(pipeline.bootstrap, "first.source.old"))
-    key, value = pipeline.site.tool(pipeline.bootstrap, line)[0].split("\t")
-    fields = '[{"type":"int16","optional":false,"field":"a"},{"type":"int32","optional":false,"field":"b"}]'
-    assert (
-        key
-        == f'{{"schema":{{"type":"struct","fields":{fields},"optional":false,"name":"first.source.old.Key"}},"payload":{{"a":3,"b":4}}}}'
-    ), key
-    assert json.loads(value)["schema"]["fields"][1]["fields"][2] == {"type": "float", "optional": True, "field": "f"}
+    key, _ = pipeline.site.tool(pipeline.bootstrap, line)[0].split("\t")
+    assert key.endswith('"payload":{"b":4,"a":3}}'), key
 
 
 def check_cases(site: Site, database: Database) -> None:
@@ -228,7 +225,7 @@ def check_cases(site: Site, database: Database) -> None:
     skip_changes(pipeline, options)
     page_by_odd_keys(pipeline, options)
     snapshot_when_needed(pipeline, options)
-    keep_the_first_releases_form(pipeline)
+    continue_at_the_first_releases_offset(pipeline)
     stop(pipeline.worker)
 
 

@@ -33,9 +33,8 @@ def send_a_plain_numeric_and_a_new_column_as_avro(pipeline: Pipeline) -> None:
     # The remedy of the sinks whose decimals are narrower.
     poll(pipeline, "text", BY_ID | {"table.whitelist": "bills", "decimal.handling.mode": "string"})
     assert first(pipeline, "text.bills", 1)[0]["payload"]["total"] == "19.99"
-    poll(pipeline, "ignored", BY_ID | {"table.whitelist": "bills", "decimal.handling.mode": "double"})
-    assert first(pipeline, "ignored.bills", 1)[0]["schema"]["fields"][1]["type"] == "bytes"
-    assert "neither precise nor string" in pipeline.log()
+    unknown = pipeline.rest.call("PATCH", "/connectors/text/config", {"decimal.handling.mode": "double"})
+    assert unknown[0] == 400 and "decimal.handling.mode" in unknown[1]["message"], unknown
 
 
 def copy_local_times(pipeline: Pipeline) -> None:

@@ -48,36 +48,26 @@ def postgres_upgrade(site: Site) -> None:
     commit_lsn = int(database.sql(f"SELECT encode(substr(data, 2, 8), 'hex') FROM {peek} LIMIT 1")[0], 16)
     system = database.sql("SELECT system_identifier FROM pg_control_system()")[0]
     pipeline = Pipeline(site, database)
-    config = database.source_options() | {"topic.prefix": "db", "field.name.adjustment.mode": "avro_unicode"}
-    # That release ignored these options too.
-    config |= {"slot.failover": "true", "heartbeat.action.query": "SELECT FROM missing"}
-    config |= {"heartbeat.interval.ms": 1000, "topic.heartbeat.name": "beats"}
+    config = database.source_options() | {"topic.prefix": "db", "errors.tolerance": "all"}
     assert pipeline.rest.call("POST", "/connectors", {"name": "in", "config": config, "initial_state": "STOPPED"})[0] == 201
-    until("the offset", lambda: offsets(pipeline, {"lsn": commit_lsn, "changes": 1, "system": system}))
-    # The REST API now refuses these, so they are written to the config topic, where that release stored them.
-    config |= {"name": "in", "slot.stream.params": "add-tables=public.t", "database.initial.statements": "SELECT 1"}
-    stored = json.dumps({"properties": {name: str(value) for name, value in config.items()}})
-    site.tool(pipeline.bootstrap, "produce --topic workers-config --reader-property parse.key=true", f"connector-in\t{stored}")
-    until("the stored options", lambda: "slot.stream.params" in pipeline.rest.call("GET", "/connectors/in/config")[1])
-    pipeline.rest.call("PUT", "/connectors/in/resume")
+    # Later releases added the format to such an offset.
+    for mark in ({"format": "legacy"}, {}):
+        pipeline.rest.call("PUT", "/connectors/in/stop")
+        pipeline.rest.wait_for_states("in", "STOPPED")
+        offset = {"lsn": commit_lsn, "changes": 1, "system": system} | mark
+        until("the offset", lambda offset=offset: offsets(pipeline, offset))
+        pipeline.rest.call("PUT", "/connectors/in/resume")
+        pipeline.wait_for_failure("in", "set record.format=debezium")
+        assert pipeline.offset() == offset and not site.end_offset(pipeline.bootstrap, pipeline.topic("t"))
+    pipeline.source({"record.format": "debezium"})
     wait_for(pipeline, "t", "c2 c3")
-    until("a heartbeat", lambda: site.end_offset(pipeline.bootstrap, "__debezium-heartbeat.db"))
+    until("the new format", lambda: pipeline.offset().get("format") == "debezium")
+    pipeline.source({})
     pipeline.kill("worker")
     database.sql("INSERT INTO t (b) VALUES (4)")
     wait_for(pipeline, "t", "c2 c3 c4")
-    pipeline.source({"record.format": "debezium"})
-    until("the new format", lambda: pipeline.offset().get("format") == "debezium")
-    database.sql("INSERT INTO t (b) VALUES (5)")
-    wait_for(pipeline, "t", "c2 c3 c4 c5")
-    *_, old, new = debezium.consume(site, pipeline.bootstrap, pipeline.topic("t"))
-    decimal = '"name":"org.apache.kafka.connect.data.Decimal","version":1,"parameters":{"scale":"0"}'
-    fields = f'{{"type":"int32","optional":false,"field":"id"}},{{"type":"bytes","optional":false,{decimal},"field":"b"}}'
-    schema = f'{{"type":"struct","fields":[{fields}],"optional":false,"name":"db.public.t.Key"}}'
-    assert old.key == f'{{"schema":{schema},"payload":{{"id":4,"b":"BA=="}}}}', old.key
-    assert (old.headers, old.payload()["after"]["at"]) == ("NO_HEADERS", "(1,2)") and "xmin" not in old.value
-    assert all(field["optional"] and "default" not in field for field in json.loads(old.value)["schema"]["fields"][0]["fields"])
-    assert new.key.endswith('"payload":{"b":"BQ==","id":5}}') and new.payload()["after"]["at"]["y"] == 2
-    assert "legacy_record_format_kept" in pipeline.log() and not site.end_offset(pipeline.bootstrap, "db.message")
+    *_, last = debezium.consume(site, pipeline.bootstrap, pipeline.topic("t"))
+    assert last.key.endswith('"payload":{"b":"BA==","id":4}}') and last.payload()["after"]["at"]["y"] == 2
     stop(pipeline.worker)
 
 

@@ -39,17 +39,9 @@ pub enum LagError {
 pub fn state(job: &Value) -> &str {
     match job["state"].as_str() {
         // A task that only names outdated tables has not failed.
-        Some("RUNNING") if job["trace"].is_string() && !names_outdated_tables(job) => RETRYING,
+        Some("RUNNING") if job["trace"].is_string() && job["trace_kind"] != "outdated_tables" => RETRYING,
         Some(state) => state,
         None => "UNASSIGNED",
-    }
-}
-
-/// A worker of release 0.6.0 has no `trace_kind`, and marks such a trace by its first words.
-fn names_outdated_tables(job: &Value) -> bool {
-    match job["trace_kind"].as_str() {
-        Some(kind) => kind == "outdated_tables",
-        None => job["trace"].as_str().is_some_and(|trace| trace.starts_with("out of date: ")),
     }
 }
 
@@ -117,9 +109,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_task_with_outdated_tables_is_running_on_workers_of_every_release() {
+    fn a_task_with_outdated_tables_is_running() {
         for (trace, kind, expected) in [
-            ("out of date: shop.orders", None, "RUNNING"),
+            ("out of date: shop.orders", None, RETRYING),
             ("shop.orders", Some("outdated_tables"), "RUNNING"),
             ("timed out", None, RETRYING),
         ] {

@@ -21,12 +21,6 @@ pub trait Connector: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The defaults of a connector that release 0.10.0 or a later one has stored first. An older or a standalone one does not get them.
-    #[doc(hidden)]
-    fn later_defaults(&self) -> &'static [(&'static str, &'static str)] {
-        &[]
-    }
-
     /// Further checks, such as those across options. It is called only if each of the [`options`](Self::options) is valid.
     async fn validate(&self, _config: &Config) -> Vec<Problem> {
         Vec::new()
@@ -86,17 +80,11 @@ pub struct TaskContext {
     pub config: Config,
     /// Whether the worker writes a source's records and offsets in transactions.
     pub exactly_once: bool,
-    /// Whether a sink began on a release that committed offsets without topic IDs, and so must keep the form of its output.
-    #[doc(hidden)]
-    pub is_legacy: bool,
-    /// Whether a sink was stored before sinks refused the values that their target would round, and so must keep writing them.
-    #[doc(hidden)]
-    pub rounds: bool,
 }
 
 impl TaskContext {
     /// The context of a task without exactly-once delivery, for example in a connector's tests.
     pub fn new(connector: impl Into<String>, task: u32, config: Config) -> Self {
-        Self { connector: connector.into(), task, config, exactly_once: false, is_legacy: false, rounds: false }
+        Self { connector: connector.into(), task, config, exactly_once: false }
     }
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use milena_client::RecordMetadata;
 use serde_json::Value as Json;
 
-use crate::support::{Outcome, OutputVersion, Progress};
+use crate::support::{Outcome, Progress};
 use crate::{Config, Connector, Record, Result, TaskContext};
 
 /// Starts the tasks of a source connector.
@@ -31,12 +31,6 @@ pub trait SourceConnector: Connector {
     #[doc(hidden)]
     fn isolates_partitions(&self) -> bool {
         false
-    }
-
-    /// The output version of the release that has written `offsets`, for a connector whose version is not stored.
-    #[doc(hidden)]
-    fn output_version(&self, _config: &Config, _offsets: &SourceOffsets) -> OutputVersion {
-        OutputVersion::Unknown
     }
 
     /// Checks an offset that an operator sets through the REST API.

@@ -9,7 +9,7 @@ pub(crate) const REPAIR: Key =
     Key::with_default("repair.enabled", Kind::Boolean, "false", "Whether a table is copied again when the log cannot explain its change.");
 
 pub(crate) const ATOMIC: Key =
-    Key::with_default("repair.atomic", Kind::Boolean, "false", "Whether a repair has an end marker, at which sinks publish all its rows.");
+    Key::optional("repair.atomic", Kind::Boolean, "Every repair is atomic, so it can only equal repair.enabled.");
 
 pub(crate) const UNIQUE_TOPICS: Key =
     Key::with_default("topic.names.unique", Kind::Boolean, "false", "Whether topic names escape what they cannot hold of a table's name.");

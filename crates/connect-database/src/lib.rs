@@ -12,13 +12,11 @@
 //! - D4: a log that does not continue at the stored position is an error.
 //! - D5: names reach SQL only as quoted identifiers, record values only as parameters, and defaults only as escaped literals.
 //! - D6: with `repair.enabled`, each record fits the definition in its topic's last truncation, apart from added columns.
-//! - D7: with `repair.atomic`, a truncation that announces an end marker is followed by one, or by another such truncation.
+//! - D7: a truncation that announces an end marker is followed by one, or by another such truncation.
 //! - D8: a checkpoint gives a table a time only if its committed records have every change that the source had committed by then.
 //!
 //! Reading order: `endpoint`, `tls`, `transport`; `capture` (what both sources share), then `postgres` or `mysql`; `sink`; `polling`;
-//! `transform`. `faithful` and `zone` serve several of them, and `copy` serves `milena copy`.
-//!
-//! Events are logged under `milena_connect::database`, the logger that operators configure.
+//! `transform`. `faithful` and `zone` serve several of them, and `copy` serves `milena copy`. `migration` converts stored data.
 
 #![warn(missing_docs)]
 #![cfg(any(feature = "mysql", feature = "postgres"))]
@@ -30,6 +28,7 @@ mod capture;
 pub mod copy;
 mod endpoint;
 mod faithful;
+mod migration;
 #[cfg(feature = "mysql")]
 mod mysql;
 mod polling;
@@ -89,7 +88,7 @@ pub fn confluent_jdbc_sink_connector() -> impl SinkConnector {
 
 /// The transform that replaces a change event by its row, in place of Debezium's `ExtractNewRecordState`.
 pub fn unwrap_transform(config: &Config) -> Result<impl Transform + use<>> {
-    transform::unwrap::build(config)
+    transform::unwrap::ExtractNewRecordState::new(config)
 }
 
 /// The transform that turns the rows of an outbox table into events, in place of Debezium's `EventRouter`.

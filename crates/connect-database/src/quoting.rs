@@ -52,5 +52,5 @@ pub(crate) fn postgres_literal(text: &str) -> Result<String> {
 
 /// A constant that means `bytes` whatever `sql_mode` is.
 pub(crate) fn mysql_hexadecimal(bytes: &[u8]) -> String {
-    format!("X'{}'", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))))
+    format!("X'{}'", hex::encode(bytes))
 }

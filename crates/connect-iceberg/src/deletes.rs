@@ -6,7 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use milena_connect_api::{ErrorKind, Result};
 
-use crate::LOG_TARGET;
 use crate::buffer::{Files, Layout};
 use crate::catalog::Table;
 use crate::format::cell::{Cell, Row, key_of};
@@ -68,7 +67,7 @@ impl Replaced {
             // Such as an imported file without field IDs.
             Err(error) if error.kind() == ErrorKind::Failed => {
                 let remedy = "rewrite the file with a query engine; until then, some readers refuse the table";
-                tracing::warn!(target: LOG_TARGET, table = %table.name, %error, remedy, "table_needs_equality_deletes");
+                tracing::warn!(table = %table.name, %error, remedy, "table_needs_equality_deletes");
                 return self.equality_deletes(table, options, &data.file).await;
             }
             matches => matches?,

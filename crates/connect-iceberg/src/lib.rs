@@ -16,8 +16,6 @@
 //! Reading order: this file, `options`, `task`, `writer`, `offsets`, `snapshot` and `catalog`; then `record` (values and schemas),
 //! `buffer`, `parquet` and `format` (files); then `scan`, `deletes`, `keyless`, `equality`, `migration`, `defaults`, `maintenance`
 //! and `inspection`.
-//!
-//! Events are logged under `milena_connect::iceberg`.
 
 #![warn(missing_docs)]
 
@@ -54,8 +52,6 @@ use milena_connect_api::{Config, Connector, Error, Key, Problem, Result, Sink, S
 pub use self::inspection::{Inspection, Tables};
 use self::options::Settings;
 use self::task::Task;
-
-const LOG_TARGET: &str = "milena_connect::iceberg";
 
 #[derive(Default)]
 struct IcebergSink {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use milena_connect_api::support::{SourceMetrics, SourceSample, wall_clock_ms};
+use milena_support::lock;
 
 use crate::catalog::TableName;
 
@@ -28,7 +29,7 @@ pub(crate) struct TableMetrics {
 
 impl Registry {
     pub(crate) fn of(&self, connector: &str, task: u32) -> Arc<Metrics> {
-        let mut tasks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tasks = lock(&self.0);
         tasks.retain(|_, metrics| metrics.strong_count() > 0);
         let entry = tasks.entry((connector.to_owned(), task)).or_default();
         let metrics = entry.upgrade().unwrap_or_default();
@@ -44,7 +45,7 @@ impl Metrics {
 
     /// Forgets the uncommitted records of an earlier run, in the tables that are not `busy`.
     pub(crate) fn forget_delays(&self, busy: impl Fn(&TableName) -> bool) {
-        let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
+        let tables = lock(&self.tables);
         tables.iter().filter(|(name, _)| !busy(name)).for_each(|(_, table)| table.oldest_ms.store(i64::MAX, Ordering::Relaxed));
     }
 
@@ -53,11 +54,11 @@ impl Metrics {
             let (commits, maintenance_runs, maintenance_failures) = Default::default();
             Arc::new(TableMetrics { oldest_ms: AtomicI64::new(i64::MAX), commits, maintenance_runs, maintenance_failures })
         };
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner).entry(name.clone()).or_insert_with(new).clone()
+        lock(&self.tables).entry(name.clone()).or_insert_with(new).clone()
     }
 
     pub(crate) fn retain(&self, keep: impl Fn(&TableName) -> bool) {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner).retain(|name, _| keep(name));
+        lock(&self.tables).retain(|name, _| keep(name));
     }
 }
 
@@ -94,7 +95,7 @@ impl SourceMetrics for Metrics {
     }
 
     fn table_samples(&self) -> Vec<(String, SourceSample)> {
-        let tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
+        let tables = lock(&self.tables);
         tables.iter().flat_map(|(name, metrics)| metrics.samples().map(|sample| (name.to_string(), sample))).collect()
     }
 }

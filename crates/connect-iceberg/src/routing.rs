@@ -46,6 +46,15 @@ impl Routing {
             },
         }
     }
+
+    /// The failure under a route field is no data error, because a skipped marker would leave its repair unpublished.
+    pub(crate) fn route_end_marker(&self, marker: &Record) -> Result<Cow<'_, [TableName]>> {
+        if let Self::Matching(Selector::Field(path), _) | Self::Dynamic(Selector::Field(path)) = self {
+            let remedy = "replace iceberg.tables.route-field with iceberg.tables.route-by-topic=true";
+            return Err(Error::config(format_args!("the end marker of a repair has no field {path}; {remedy}")));
+        }
+        self.route(marker)
+    }
 }
 
 impl Selector {

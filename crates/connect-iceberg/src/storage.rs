@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use milena_connect_api::{Config, Error, Properties, Result};
 use milena_connect_s3::shared::{self, Bucket};
+use milena_support::lock;
 use object_store::Error::{AlreadyExists, NotFound, Precondition};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -176,7 +177,7 @@ impl Storage {
         let (bucket, path) = split(uri)?;
         let path = Path::parse(path).map_err(Error::failed)?;
         let Some(name) = bucket else { return Ok((Backend::Directory(LocalFileSystem::new().with_fsync(true)), path)) };
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = lock(&self.buckets);
         if !buckets.contains_key(name) {
             let token = self.properties.get("s3.session-token").map(String::as_str);
             buckets.insert(name.to_owned(), Arc::new(Bucket::with_session_token(&bucket_config(&self.properties, name)?, token)?));

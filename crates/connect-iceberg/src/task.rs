@@ -165,7 +165,7 @@ impl Task {
         let settings = self.context.settings.clone();
         let record = &records[0].record;
         if let Some(mark) = RepairMark::ending(record) {
-            for name in settings.routing.route(record)?.iter() {
+            for name in settings.routing.route_end_marker(record)?.iter() {
                 let writer = self.writer(name).await.map_err(in_table(name))?;
                 Box::pin(writer.end_stage(&records[0], mark)).await.map_err(in_table(name))?;
             }

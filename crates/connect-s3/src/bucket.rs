@@ -109,7 +109,7 @@ impl Bucket {
                     return final_result;
                 }
                 Err(error) if Instant::now() >= deadline => return Err(error),
-                Err(error) => tracing::warn!(target: "milena_connect::objects::store", %error, "store_request_retried"),
+                Err(error) => tracing::warn!(%error, "store_request_retried"),
             }
             sleep(self.backoff.nth(earlier_failures)).await;
         }

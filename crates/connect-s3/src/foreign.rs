@@ -13,14 +13,6 @@ const FOR_HIVE: &str = "the S3 sink does not use Hive";
 const NEEDS_REFUSED: &str = "it applies only together with an option that is refused";
 const BUFFERS: &str = "store.buffer.bytes bounds the open objects";
 
-/// The refused options that this connector's first release ignored. A connector that began on it keeps running with them.
-pub(super) fn was_ignored(option: &str) -> bool {
-    ["s3.schema.partition.affix.type", "directory.delim", "allow.optional.map.keys", "report.null.values.to.dlq", "hive.integration"]
-        .contains(&option)
-        || option.starts_with("s3.credentials.provider.") && option != "s3.credentials.provider.class"
-        || option.starts_with("s3.proxy.") && option != "s3.proxy.url"
-}
-
 pub(super) const OPTIONS: &[ForeignOption] = &[
     ForeignOption::only("s3.credentials.provider.class", DEFAULT_CHAINS, CREDENTIALS),
     ForeignOption::refused("s3.credentials.provider.*", CREDENTIALS),

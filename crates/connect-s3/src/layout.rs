@@ -8,7 +8,7 @@ use milena_connect_api::{Config, Error, Key, Kind, Result, SinkRecord, TopicPart
 use object_store::path::Path;
 
 use super::time::{PathFormat, Zone, parse_iso};
-use super::{Dialect, LOG_TARGET, Rule, class, is_safe_in_name};
+use super::{Dialect, Rule, class, is_safe_in_name};
 
 pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("topics.dir", Kind::String, "topics", "The directory above those of the topics. It may be empty."),
@@ -71,8 +71,7 @@ enum Clock {
 pub(super) fn rules(config: &Config) -> Vec<Rule> {
     let (partitioner, zone) = (class(config, "partitioner.class"), zone(config));
     let is_root = |text: &str| Path::parse(text).is_ok_and(|path| path.parts().all(|part| part.as_ref().len() <= MAX_NAME_BYTES));
-    let uses_pattern =
-        partitioner == "TimeBasedPartitioner" || Dialect::of(config) == Some(Dialect::Original) && preset(partitioner).is_some();
+    let uses_pattern = partitioner == "TimeBasedPartitioner" || Dialect::of(config) == Dialect::Original && preset(partitioner).is_some();
     let pattern = config.get("path.format").filter(|_| uses_pattern).zip(zone).map(|(pattern, zone)| PathFormat::new(pattern, zone));
     let is_usable = |format: &PathFormat| format.format(0).is_ok_and(|path| is_root(&path) && path != "/");
     let is_english = config.get("locale").is_none_or(|it| it.starts_with("en") || it == "US");
@@ -113,7 +112,7 @@ impl Layout {
         let used = |option: &'static str, by: &str| {
             let value = config.get(option)?;
             if partitioner != by && !is_combined {
-                tracing::warn!(target: LOG_TARGET, option, reason = format!("only {by} reads it"), "connector_option_ignored");
+                tracing::warn!(option, reason = format!("only {by} reads it"), "connector_option_ignored");
                 return None;
             }
             Some(value)

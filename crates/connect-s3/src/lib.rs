@@ -12,8 +12,6 @@
 //!   later offset is committed. So no committed offset lies within an object, and each record is stored once.
 //!
 //! Reading order: this file, `layout` (paths), `format` (content), `task` (buffering and rotation), `upload`, `store` and `bucket`.
-//!
-//! Events are logged under `milena_connect::objects`, the logger that operators configure.
 
 #![warn(missing_docs)]
 
@@ -34,24 +32,23 @@ mod time;
 mod upload;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{ForeignOption, OutputVersion, simple_name};
+use milena_connect_api::support::{ForeignOption, simple_name};
 use milena_connect_api::{Config, Connector, Error, Key, Kind, Problem, Result, Sink, SinkConnector, TaskContext};
 
 use self::task::Task;
 
-const LOG_TARGET: &str = "milena_connect::objects";
 const DIALECT: &str = "store.dialect";
 
 const OPTIONS: &[Key] = &[
     Key::with_default("storage.class", Kind::Class, "S3Storage", "Only S3Storage exists. It also writes to directories."),
-    Key::optional(DIALECT, Kind::Choice(&["confluent", "original"]), "The form of paths and decimals. A new connector has Confluent's."),
+    Key::optional(DIALECT, Kind::Choice(&["confluent", "original"]), "The form of paths and decimals. The default is confluent."),
 ];
 
 /// The form of paths and decimals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dialect {
     Confluent,
-    /// That of this connector's first release, which a connector keeps until its operator changes it.
+    /// It escapes values in paths, writes decimals as numbers, and can combine a field with a time partitioner.
     Original,
 }
 
@@ -66,9 +63,8 @@ pub fn connector() -> impl SinkConnector {
 }
 
 impl Dialect {
-    /// `None` unless the option is set.
-    fn of(config: &Config) -> Option<Self> {
-        config.get(DIALECT).map(|_| if config.is(DIALECT, "original") { Self::Original } else { Self::Confluent })
+    fn of(config: &Config) -> Self {
+        if config.is(DIALECT, "original") { Self::Original } else { Self::Confluent }
     }
 }
 
@@ -95,26 +91,12 @@ impl Connector for ObjectSink {
 
 #[async_trait]
 impl SinkConnector for ObjectSink {
-    async fn start(&self, TaskContext { config, is_legacy, .. }: TaskContext) -> Result<Box<dyn Sink>> {
-        // Output version 1 had no other format.
-        let may_be_original = Dialect::of(&config).is_none() && class(&config, "format.class") == "JsonFormat";
-        if may_be_original && !is_legacy && OutputVersion::of(&config) == OutputVersion::Unknown {
-            return Err(OutputVersion::undecided(r#"the paths and decimals of objects (1 writes 12.34, and 2 writes "BNI=")"#));
-        }
-        let dialect = Dialect::of(&config).unwrap_or(if is_legacy { Dialect::Original } else { Dialect::Confluent });
+    async fn start(&self, TaskContext { config, .. }: TaskContext) -> Result<Box<dyn Sink>> {
         // A Java worker may have stored the configuration, and placeholders may resolve differently by now.
-        for Problem { option, message, .. } in self.validate(&config).await {
-            if !(is_legacy && dialect == Dialect::Original && foreign::was_ignored(&option)) {
-                return Err(Error::config(message));
-            }
-            tracing::warn!(target: LOG_TARGET, option, reason = message, "connector_option_ignored");
+        if let Some(problem) = self.validate(&config).await.first() {
+            return Err(Error::config(&problem.message));
         }
-        if is_legacy && Dialect::of(&config).is_none() {
-            let advice =
-                "the connector has offsets of an earlier release or of another program; set store.dialect to original or confluent";
-            tracing::warn!(target: LOG_TARGET, advice, "original_dialect_kept");
-        }
-        Ok(Box::new(Task::start(&config, dialect).await?))
+        Ok(Box::new(Task::start(&config, Dialect::of(&config)).await?))
     }
 }
 

@@ -248,20 +248,11 @@ async fn random_restarts_and_stale_tasks_lose_no_record() {
 }
 
 #[tokio::test]
-async fn a_connector_of_an_earlier_release_starts_with_the_options_that_it_ignored() {
-    let cases = [
-        (true, "directory.delim=_ s3.proxy.user=me hive.integration=true", true),
-        (false, "directory.delim=_", false),
-        (true, "directory.delim=_ store.dialect=confluent", false),
-        (true, "store.kafka.keys=true", false),
-        (true, "s3.proxy.url=http://127.0.0.1:1", false),
-    ];
-    for (is_legacy, options, starts) in cases {
-        let lake = Lake::new();
-        let mut context = TaskContext::new("lake".to_owned(), 0, lake.config(options));
-        context.is_legacy = is_legacy;
-        assert_eq!(ObjectSink::new().start(context).await.is_ok(), starts, "{options}");
-    }
+async fn a_stored_connector_does_not_start_with_a_refused_option() {
+    let lake = Lake::new();
+    let context = TaskContext::new("lake".to_owned(), 0, lake.config("directory.delim=_"));
+    let error = ObjectSink::new().start(context).await.map(drop).unwrap_err();
+    assert!(error.to_string().contains("directory.delim"), "{error}");
 }
 
 #[tokio::test]

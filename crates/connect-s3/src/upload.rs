@@ -10,8 +10,6 @@ use super::format::{Content, Format, Lines};
 use super::layout::Layout;
 use super::store::{Creation, Store, Upload};
 
-const LOG_TARGET: &str = "milena_connect::objects::task";
-
 pub(super) struct ClosedObject {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: Option<Uuid>,
@@ -65,14 +63,14 @@ impl Uploader<'_> {
                     self.layout.object(&object.directory, &object.partition, object.content.offsets[first], hash) + &self.format.extension;
                 let upload = Upload { name: &name, content: content.clone(), topic_id: object.topic_id, read_limit };
                 let Creation::Exists(existing) = self.store.create(&upload).await? else {
-                    tracing::debug!(target: LOG_TARGET, name, records = object.content.offsets.len() - first, "object_written");
+                    tracing::debug!(name, records = object.content.offsets.len() - first, "object_written");
                     return Ok(Bytes::new());
                 };
                 let stored = self.blocking(object, move |format, content| format.decode(existing, content, read_limit)).await?;
                 found = self.lines(object, &mut lines).await?.found_in(first, &stored);
                 if found.is_none() {
                     names.peek().ok_or_else(|| Error::failed(format_args!("the object {name} exists with other content; move it away")))?;
-                    tracing::warn!(target: LOG_TARGET, name, "object_name_taken");
+                    tracing::warn!(name, "object_name_taken");
                 }
             }
         }

@@ -319,7 +319,7 @@ impl RegistryConverter {
         let derive = |relaxed| if is_avro { avro::derive(&relaxed, self.style) } else { Ok(json::derive(&relaxed, self.style)) };
         let Ok(text) = relaxed.and_then(derive) else { return Err(refusal) };
         let id = self.client.register(subject, &Definition::new(self.format, text), self.normalizes)?;
-        tracing::info!(target: "milena_connect::convert", subject, id, "schema_fields_kept_optional");
+        tracing::info!(subject, id, "schema_fields_kept_optional");
         Ok(id)
     }
 
@@ -336,7 +336,7 @@ impl RegistryConverter {
                 // With the wrong registry, `errors.tolerance=all` would skip the whole topic without naming the cause.
                 if !std::mem::replace(&mut self.has_reported_unknown_id, true) {
                     let hint = "if no record can be read, schema.registry.url names another registry than the producers use";
-                    tracing::warn!(target: "milena_connect::convert", %error, hint, "schema_id_unknown");
+                    tracing::warn!(%error, hint, "schema_id_unknown");
                 }
                 Error::data(error)
             }

@@ -4,7 +4,7 @@
 //!
 //! Reading order: this file; `cluster`; `watch`, which measures a running copy; `target`; `tracker` and `status`, which decide how current it is.
 
-mod cluster;
+pub(crate) mod cluster;
 mod status;
 mod target;
 mod tracker;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use milena_client::ErrorCode;
 pub use milena_connect_api::support::{OutdatedTable, Outlook, properties, wall_clock_ms};
-pub use milena_connect_database::copy::{Address, Comparison, Conventions, Databases, SourceTable, Verdict};
+pub use milena_connect_database::copy::{Address, Comparison, Databases, SourceTable, Verdict};
 use tokio::time::{Instant, sleep};
 
 use self::cluster::Cluster;
@@ -22,6 +22,7 @@ pub use self::status::{Ending, Problem, Side, State, Status, TableStatus};
 use self::target::Target;
 pub(crate) use self::watch::Work;
 pub use self::watch::{Finding, Watch};
+use crate::migration::stages;
 use crate::runtime::setup::Setup;
 pub use crate::runtime::troubles::Trouble;
 use crate::single;
@@ -120,17 +121,6 @@ impl Plan {
         })
     }
 
-    /// Whether the brokers have this copy, and it began with [`Conventions::Earlier`].
-    #[inline(never)]
-    pub fn has_earlier_conventions(&self) -> Compiled<'_, Result<bool>> {
-        Box::pin(async move {
-            let cluster = Cluster::new(self)?;
-            Ok(cluster.has_offsets_topic().await?
-                && !cluster.has_offset_of(&cluster.conventions_owner()).await?
-                && cluster.has_offset_of(&self.capture["name"]).await?)
-        })
-    }
-
     /// Refuses a new copy for what it cannot do. Returns the same as warnings for a copy that has an offset.
     async fn admit(&mut self, worker: &Worker, cluster: &Cluster, databases: &Databases, discards: Discards) -> Result<Admission> {
         let store = Setup::new(&worker.shared, &self.capture)?.offset_store(&worker.shared).await?;
@@ -141,10 +131,11 @@ impl Plan {
             return Err(Error::config(format_args!("the copy cannot start:\n- {}", warnings.join("\n- "))));
         }
         self.request_copies(offset, cluster, databases, discards).await?;
+        // Without this mark, release 0.11.0 would ignore `PGPORT` after a rollback, and connect to another server.
         if offset.is_none() {
             let mut conventions = SourceOffsets::default();
             conventions.set(json!({ "server": self.name }), json!({ "conventions": "libpq" }));
-            store.write(&cluster.conventions_owner(), &conventions).await?;
+            store.write(&format!("{}-conventions", self.name), &conventions).await?;
         }
         Ok(Admission { is_new: offset.is_none(), warnings })
     }
@@ -162,10 +153,7 @@ impl Plan {
         }
         let written = cluster.written().await?;
         let mut topics = cluster.topics().await?;
-        // Release 0.6.0 forgets a repair without ending it. Its stage would take all later changes, and never be published.
-        for table in tables.iter_mut().filter(|table| table.has_stage && !table.is_being_staged && topics.contains(&table.topic)) {
-            table.is_lost |= !cluster.has_end_marker(&table.topic, &written).await?;
-        }
+        stages::mark_abandoned(cluster, &mut tables, &topics, &written).await?;
         let lost = target.lost_topics(&written, false).await?;
         let discarded = [topics_to_discard(&tables, &discards.patterns)?, discards.topics, lost].concat();
         for topic in topics.iter().filter(|topic| discarded.contains(topic)) {

@@ -14,9 +14,9 @@
 //! - C5: a transactional task reads its offsets only after all producers of earlier tasks are fenced.
 //! - C6: resolved placeholders are never written to a topic, a status or a response.
 //!
-//! Reading order: `milena-connect-api` (what plugins see); `storage` (the internal topics); `runtime`; `rest`. The built-in plugins are
-//! `convert`, `transform`, `files` and `mirror`, and the crates `milena-connect-database`, `milena-connect-s3` and
-//! `milena-connect-iceberg`.
+//! Reading order: `milena-connect-api` (what plugins see); `storage` (the internal topics); `runtime`; `rest`; `migration`. The built-in
+//! plugins are `convert`, `transform`, `files` and `mirror`, and the crates `milena-connect-database`, `milena-connect-s3`
+//! and `milena-connect-iceberg`.
 
 #![warn(missing_docs)]
 
@@ -27,6 +27,7 @@ mod convert;
 pub mod copy;
 #[cfg(feature = "files")]
 mod files;
+mod migration;
 #[cfg(feature = "mirror")]
 mod mirror;
 mod plugins;

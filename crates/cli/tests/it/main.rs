@@ -2,6 +2,7 @@
 
 mod cluster;
 mod configuration;
+mod copy;
 mod life;
 mod refusals;
 mod security;

@@ -122,11 +122,6 @@ impl Config {
         self
     }
 
-    pub(crate) fn with_value(mut self, name: &str, value: String) -> Self {
-        self.values.insert(name.to_owned(), value);
-        self
-    }
-
     /// Adds the defaults of `keys`, and fails with every problem that they find.
     #[doc(hidden)]
     pub fn checked(self, keys: &[Key]) -> Result<Self> {

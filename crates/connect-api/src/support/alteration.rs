@@ -37,7 +37,7 @@ impl Alteration {
 
     fn log(self, schema: Option<&str>, field: &str, total: Option<u64>) {
         let Self { change, remedy } = self;
-        tracing::warn!(target: "milena_connect::convert", schema, field, change, remedy, total, "value_altered");
+        tracing::warn!(schema, field, change, remedy, total, "value_altered");
     }
 
     /// `value`, or if it is null, the default of `field`. A replacement is reported if the field of `row` could have stayed null.

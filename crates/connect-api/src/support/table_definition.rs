@@ -3,7 +3,7 @@
 //! A truncation with a definition replaces the table's copy: afterwards, the copy has no rows, and exactly those columns and that key.
 //! Until the next such truncation, the events can only gain columns.
 //!
-//! With `repair.atomic`, the truncation of a repair announces an end marker. A sink then stages the topic's records until that marker.
+//! The truncation of a repair announces an end marker. A sink then stages the topic's records until that marker.
 
 use std::sync::Arc;
 
@@ -36,14 +36,9 @@ impl<'a> TableDefinition<'a> {
         if excluded.is_empty() { row } else { row.with_parameter(EXCLUDED, serde_json::Value::from(excluded).to_string()) }
     }
 
-    /// The same as a header for a truncation, which leaves the schema as it is.
-    pub fn excluded_header(excluded: Vec<String>) -> Option<Header> {
-        let header = |names: String| Header { name: EXCLUDED.to_owned(), value: Data::new(Schema::new(Type::String), names) };
-        (!excluded.is_empty()).then(|| header(serde_json::Value::from(excluded).to_string()))
-    }
-
     /// The columns that the source's table has and the row lacks. `truncation` is the record with this definition.
     pub fn excluded(self, truncation: &Record) -> crate::Result<Vec<String>> {
+        // Topics hold truncations of earlier releases, which have the names in a header.
         let header = truncation.headers.iter().find(|header| header.name == EXCLUDED).map(|header| &header.value.value);
         let names = match (self.row.parameters().get(EXCLUDED), header) {
             (None, None) => Ok(Vec::new()),
@@ -126,6 +121,27 @@ impl RepairMark {
             Self::Begin => "begin",
             Self::Publish => "publish",
             Self::Abort => "abort",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_excluded_columns_are_read_from_the_schema_or_from_a_stored_header() {
+        let excluded = |row: Schema, header: Option<Value>| {
+            let envelope = Schema::structure([("after", TableDefinition::state_in(row, Vec::new()))]);
+            let mut truncation = Record::new("t", Data::default());
+            truncation.headers.extend(header.map(|value| Header { name: EXCLUDED.to_owned(), value: Data::schemaless(value) }));
+            TableDefinition::of(&envelope).unwrap().excluded(&truncation).unwrap()
+        };
+        let row = Schema::structure([("id", Schema::new(Type::Int32))]);
+        assert_eq!(excluded(row.clone(), None), [""; 0]);
+        assert_eq!(excluded(TableDefinition::state_excluded(row.clone(), vec!["a".to_owned()]), None), ["a"]);
+        for header in [r#"["a"]"#.into(), Value::Bytes(br#"["a"]"#[..].into()), Value::Array(vec!["a".into()])] {
+            assert_eq!(excluded(row.clone(), Some(header)), ["a"]);
         }
     }
 }

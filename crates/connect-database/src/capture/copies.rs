@@ -12,15 +12,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_connect_api::Json;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use self::outdated::{Damage, Outdated, StoredOutdated};
 pub(crate) use self::status::Uncovered;
+use super::Remedy;
 use super::outline::{Fit, Outline};
 use super::table::{Table, TableName};
-use super::{LOG_TARGET, Remedy};
 
 /// Under DDL that never pauses, a table waits this many times `repair.delay.ms`.
 const MAX_DELAYS: u32 = 12;
@@ -51,10 +50,8 @@ pub(crate) struct Copies {
     staged: BTreeSet<TableName>,
     /// When each table that has been copied in this run may be copied again for being stale.
     rests_until: BTreeMap<TableName, Duration>,
-    /// Whether the earlier runs have followed MySQL's cascades. Release 0.6.0 did not.
+    /// Whether the earlier runs have followed MySQL's cascades. Otherwise the copies of the children are stale.
     pub(crate) has_followed_cascades: bool,
-    /// Whether the schema of a table lists its excluded columns. Otherwise a header of each truncation does.
-    pub(super) lists_excluded: bool,
     /// The stream has passed every change that the source had committed at this time.
     pub(crate) streamed_ms: Option<i64>,
     /// The same, and a reading of the catalog that began afterwards has been compared.
@@ -68,32 +65,18 @@ pub(crate) struct Copies {
 /// The part that the offset has.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct StoredCopies {
-    outlines: Vec<(TableName, Outline)>,
+pub(crate) struct StoredCopies {
+    pub(crate) outlines: Vec<(TableName, Outline)>,
     outdated: Vec<(TableName, StoredOutdated)>,
     published: BTreeSet<TableName>,
     request: Option<String>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     staged: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    has_followed_cascades: bool,
-    /// Releases before 0.8.0 did not store it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lists_excluded: Option<bool>,
+    pub(crate) has_followed_cascades: bool,
 }
 
 impl StoredCopies {
-    /// Adds what an earlier release did without storing it. `definitions` is that part of the same offset.
-    pub(super) fn upgrade(&mut self, definitions: Option<&str>) {
-        // Release 0.7.0 began to store one of these two members, depending on the database.
-        let definitions: Json = serde_json::from_str(definitions.unwrap_or_default()).unwrap_or_default();
-        let is_since_0_7 = self.has_followed_cascades || definitions.get("is_complete").is_some();
-        self.lists_excluded.get_or_insert(is_since_0_7 && !self.outlines.is_empty());
-        for (_, outline) in self.outlines.iter_mut().filter(|_| !is_since_0_7) {
-            outline.kept_forms.get_or_insert_default();
-        }
-    }
-
     #[cfg(all(feature = "mysql", feature = "postgres"))]
     pub(super) fn into_staged(self) -> BTreeSet<TableName> {
         self.staged
@@ -108,13 +91,12 @@ impl StoredCopies {
 impl Copies {
     /// Without `delay`, it repairs nothing.
     pub(super) fn restore(stored: StoredCopies, delay: Option<Duration>) -> Self {
-        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades, lists_excluded } = stored;
+        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades } = stored;
         let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
         let suspects = outlines.keys().cloned().collect();
         let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect();
         let has_followed_cascades = has_followed_cascades && delay.is_some();
-        let lists_excluded = lists_excluded == Some(true) && delay.is_some();
-        Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, lists_excluded, ..Self::default() }
+        Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, ..Self::default() }
     }
 
     pub(super) fn store(&self) -> Option<StoredCopies> {
@@ -125,21 +107,20 @@ impl Copies {
             request: self.request.clone(),
             staged: self.staged.clone(),
             has_followed_cascades: self.has_followed_cascades,
-            lists_excluded: self.delay.map(|_| self.lists_excluded),
         };
         (stored != StoredCopies::default()).then_some(stored)
     }
 
     /// After a gap in the log, no copy counts. A sink that is staging rows still needs its end marker.
     pub(super) fn start_over(&mut self) {
-        let Self { delay, staged, has_followed_cascades, lists_excluded, .. } = std::mem::take(self);
-        *self = Self { delay, staged, has_followed_cascades, lists_excluded, ..Self::default() };
+        let Self { delay, staged, has_followed_cascades, .. } = std::mem::take(self);
+        *self = Self { delay, staged, has_followed_cascades, ..Self::default() };
     }
 
     /// For DDL that adds, removes or changes rows of a captured table, which the server does not log.
     pub(crate) fn report(&mut self, table: &TableName, reason: &str, remedy: Remedy) {
         if self.delay.is_none() {
-            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), reason, remedy = remedy.text(), "table_changed_outside_log");
+            tracing::warn!(table = ?table.to_string(), reason, remedy = remedy.text(), "table_changed_outside_log");
         }
         self.on_ddl(table);
         self.outdate(table, reason, matches!(remedy, Remedy::CopyAgain | Remedy::Recreate));
@@ -200,7 +181,7 @@ impl Copies {
 
     fn plan(&mut self, table: &TableName, reason: &str, damage: Damage) {
         if self.delay.is_some() {
-            tracing::info!(target: LOG_TARGET, table = ?table.to_string(), reason, "table_repair_planned");
+            tracing::info!(table = ?table.to_string(), reason, "table_repair_planned");
         }
         let overdue_at = self.now + self.delay.unwrap_or_default() * MAX_DELAYS;
         self.outdated.insert(table.clone(), Outdated::new(reason, damage, overdue_at));
@@ -227,7 +208,7 @@ impl Copies {
     pub(crate) fn retain(&mut self, exists: impl Fn(&TableName) -> bool) {
         for table in self.outlines.keys().filter(|table| !exists(table)) {
             let remedy = "drop its copies if you no longer need them";
-            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), remedy, "table_no_longer_captured");
+            tracing::warn!(table = ?table.to_string(), remedy, "table_no_longer_captured");
         }
         let count = self.outlines.len() + self.outdated.len();
         self.outlines.retain(|table, _| exists(table));

@@ -48,7 +48,7 @@ static GEOMETRY: LazyLock<Schema> = LazyLock::new(|| {
     let fields = [("wkb", Schema::new(Type::Bytes)), ("srid", Schema::new(Type::Int32).optional())];
     Schema::structure(fields).with_name(names::GEOMETRY).with_version(1)
 });
-/// Debezium's current form, which the legacy format does not use.
+/// Debezium's current form.
 pub(crate) static EXTENDED_GEOMETRY: LazyLock<Schema> = LazyLock::new(|| {
     let extensions = Schema::new(Type::Map(Schema::new(Type::String), Schema::new(Type::String))).optional();
     let fields = GEOMETRY.fields().iter().map(|field| (field.name.as_str(), field.schema.clone())).chain([("extensions", extensions)]);
@@ -146,20 +146,16 @@ impl Modes {
 
     pub(crate) fn sized_decimal(self, scale: i32, precision: i32) -> Mapping {
         match self.decimal(Some(scale)) {
-            Mapping::Decimal(_) if !self.is_legacy() => Mapping::SizedDecimal(scale, precision),
+            Mapping::Decimal(_) => Mapping::SizedDecimal(scale, precision),
             other => other,
         }
-    }
-
-    pub(crate) fn is_legacy(self) -> bool {
-        self.format == Format::Legacy
     }
 
     /// For MariaDB's `UUID`.
     pub(crate) fn uuid(self) -> Mapping {
         match self.format {
             Format::Debezium => Mapping::Named(names::UUID),
-            Format::Legacy | Format::BinaryUuids => Mapping::Bytes,
+            Format::BinaryUuids => Mapping::Bytes,
         }
     }
 
@@ -223,7 +219,7 @@ impl Mapping {
         }
     }
 
-    /// The schema with the details that Debezium's has, and that the legacy format lacks.
+    /// The schema with the details that Debezium's has.
     pub(crate) fn declared_schema(&self) -> Schema {
         match self {
             Self::Point => self.schema().with_doc("Geometry (POINT)"),

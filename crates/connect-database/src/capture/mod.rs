@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{ForeignOption, OutputVersion, OwnedTask, SourceMetrics};
+use milena_connect_api::support::{ForeignOption, OwnedTask, SourceMetrics};
 use milena_connect_api::{
     Config, Connector, Error, Json, Key, Planner, Problem, Properties, Result, Source, SourceBatch, SourceConnector, SourceOffsets,
     TaskContext, Type,
@@ -52,16 +52,12 @@ use self::selection::TableColumns;
 use self::settings::Settings;
 use self::topics::StoredTopics;
 
-const LOG_TARGET: &str = "milena_connect::database::capture";
-
 /// A place in a database's log. It is stored in offsets as a JSON object of primitive values.
 pub(super) trait Position: Serialize + DeserializeOwned + Clone + PartialEq + Send + Sync + 'static {
     /// The connector's name in the `source` block of a record.
     const CONNECTOR: &str;
     /// The members of that block that follow the shared ones. `sequence`, if the database has one, comes first.
     const SOURCE_FIELDS: &[(&str, Type)];
-    /// How many of them the legacy format has.
-    const LEGACY_SOURCE_FIELDS: usize = Self::SOURCE_FIELDS.len();
     const REQUIRED_SOURCE_FIELDS: &[&str] = &[];
     /// A member that every offset of the first release has, and that neither Debezium's nor an operator's has.
     const LEGACY_MEMBER: &str;
@@ -74,7 +70,7 @@ pub(super) trait Position: Serialize + DeserializeOwned + Clone + PartialEq + Se
     /// Whether the log has all DDL. Otherwise the database's reader compares the catalog, and reports that to `Copies`.
     const LOGS_DDL: bool = false;
 
-    /// Replaces `CONNECTOR` in Debezium's format.
+    /// Replaces `CONNECTOR`.
     fn connector(_config: &Config) -> &'static str {
         Self::CONNECTOR
     }
@@ -227,12 +223,12 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
     async fn start(&self, task: TaskContext, offsets: SourceOffsets) -> Result<Box<dyn Source>> {
         let partition = serde_json::json!({ "server": task.config.string("topic.prefix")? });
         let mut stored = offsets.get(&partition).map(Offset::<D::Position>::parse).transpose()?;
-        let format = Format::choose(&task.config, stored.as_ref().map(|offset| offset.format))?;
-        if format == Format::Legacy && !task.config.is("record.format", "legacy") {
-            tracing::warn!(target: LOG_TARGET, option = "record.format", "legacy_record_format_kept");
+        if let Some(offset) = offsets.get(&partition) {
+            crate::migration::check_format::<D::Position>(&task.config, offset)?;
         }
-        // A Java worker may have stored the configuration. The first release accepted more options, and its connectors keep running.
-        let problems = if format == Format::Legacy { Vec::new() } else { self.validate(&task.config).await };
+        let format = Format::choose(&task.config, stored.as_ref().map(|offset| offset.format));
+        // A Java worker may have stored the configuration.
+        let problems = self.validate(&task.config).await;
         if !problems.is_empty() {
             return Err(Error::config(Vec::from_iter(problems.into_iter().map(|problem| problem.message)).join("; ")));
         }
@@ -253,11 +249,6 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
 
     fn defines_transactions(&self, _: &Config) -> bool {
         true
-    }
-
-    fn output_version(&self, config: &Config, offsets: &SourceOffsets) -> OutputVersion {
-        let partition = serde_json::json!({ "server": config.get("topic.prefix") });
-        offsets.get(&partition).map_or(OutputVersion::Unknown, Offset::<D::Position>::output_version)
     }
 
     fn check_offset(&self, _: &Config, _: &Json, offset: &Json) -> Result<()> {
@@ -348,15 +339,11 @@ impl Remedy {
     }
 }
 
-fn restore_copies(settings: &Settings, mut stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
-    if let Some(stored) = &mut stored {
-        stored.upgrade(settings.definitions.get().as_deref());
-    }
+fn restore_copies(settings: &Settings, stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
     let delay = settings.config.millis("repair.delay.ms")?;
     let mixed = settings.restore_topics(topics, stored.as_ref());
     let mut copies = settings.copies();
     *copies = Copies::restore(stored.unwrap_or_default(), settings.repairs.then_some(delay));
-    copies.lists_excluded |= settings.config.flag(crate::faithful::ATOMIC.name);
     mixed.iter().for_each(|table| copies.outdate(table, "it has shared its topic with another table", true));
     copies.retain(|table| settings.captures(table));
     if !settings.exactly_once {
@@ -390,11 +377,11 @@ async fn read<D: Database>(
             let risk = "a snapshot removes no row, so copies keep the rows that were deleted meanwhile";
             let remedy = "copy the tables again with a signal that sets truncate";
             if settings.repairs {
-                tracing::warn!(target: LOG_TARGET, ?reason, remedy = "none; capture copies every table again", "snapshot_needed");
+                tracing::warn!(?reason, remedy = "none; capture copies every table again", "snapshot_needed");
                 settings.copies().start_over();
                 apply_request(&settings, &mut settings.copies())?;
             } else {
-                tracing::warn!(target: LOG_TARGET, ?reason, risk, remedy, "snapshot_needed");
+                tracing::warn!(?reason, risk, remedy, "snapshot_needed");
             }
             abandoned = resume.take();
             durable.send_replace(None);
@@ -441,12 +428,12 @@ async fn copy_and_stream<D: Database>(
 ) -> Result<()> {
     if let Some((snapshot, position)) = snapshot {
         if output.position != position {
-            tracing::info!(target: LOG_TARGET, "snapshot_catching_up");
+            tracing::info!("snapshot_catching_up");
             database.stream(output, Some(&position)).await?;
         }
         database.copy(snapshot, output).await?;
         output.end_snapshot().await?;
-        tracing::info!(target: LOG_TARGET, "snapshot_completed");
+        tracing::info!("snapshot_completed");
     }
     let config = &settings.config;
     let has_option = ["signal.data.collection", "heartbeat.action.query"].iter().any(|option| config.get(option).is_some());

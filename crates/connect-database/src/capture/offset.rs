@@ -1,11 +1,11 @@
-//! What a source stores as its offset, and how it reads the offsets of the first release and of Debezium.
+//! What a source stores as its offset, and how it reads the offsets of Debezium.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use milena_connect_api::support::OutputVersion;
 use milena_connect_api::{Config, Error, Json, Result};
+use milena_support::lock;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use super::Position;
 use super::copies::StoredCopies;
@@ -14,21 +14,16 @@ use super::selection::StoredSelection;
 use super::signal::Agenda;
 use super::topics::StoredTopics;
 use super::transaction::Counts;
+use crate::migration;
 
 const UUID_MODE: &str = "uuid.handling.mode";
-/// The member that tells `Format::Debezium` from `Format::BinaryUuids`. The release that wrote the latter ignores it.
-const UUID_MEMBER: &str = "uuid";
 
 /// The layout of keys and values.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Format {
     #[default]
     Debezium,
-    /// That of the first release with change capture. A connector keeps it, because other keys would go to other partitions.
-    Legacy,
     /// Debezium's, except that MariaDB's `UUID` is bytes. It is stored as `debezium` without the member `uuid`.
-    #[serde(skip)]
     BinaryUuids,
 }
 
@@ -55,37 +50,26 @@ pub(crate) struct Definitions(Mutex<Option<Arc<str>>>);
 
 impl Definitions {
     pub(crate) fn get(&self) -> Option<Arc<str>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.0).clone()
     }
 
     pub(crate) fn set(&self, summary: Option<Arc<str>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = summary;
+        *lock(&self.0) = summary;
     }
 }
 
 impl Format {
+    /// The member of an offset that tells the two formats apart.
+    pub(crate) const UUID_MEMBER: &str = "uuid";
+
     /// `stored` is the format of the records so far.
-    pub(super) fn choose(config: &Config, stored: Option<Self>) -> Result<Self> {
-        let version = OutputVersion::of(config);
-        let is_chosen = stored.is_some() || config.is("record.format", "legacy") || config.is("record.format", "debezium");
-        if version == OutputVersion::Unknown && !is_chosen {
-            return Err(OutputVersion::undecided("the schemas of change events (1 makes every field optional, and 2 follows Debezium)"));
-        }
-        let default = if version == OutputVersion::First { Self::Legacy } else { Self::Debezium };
-        let format = match stored.unwrap_or(default) {
-            _ if config.is("record.format", "legacy") => Self::Legacy,
-            Self::Legacy if config.is("record.format", "debezium") => Self::Debezium,
-            stored => stored,
-        };
-        match format {
-            // The keys would differ from Debezium's in the order of a decimal's parameters.
-            Self::Debezium | Self::BinaryUuids if version == OutputVersion::First => {
-                Err(Error::config("Debezium's record format needs milena.output.version=2"))
-            }
-            Self::Legacy if config.is(UUID_MODE, "string") => Err(Error::config("uuid.handling.mode=string needs record.format=debezium")),
-            Self::BinaryUuids if config.is(UUID_MODE, "string") => Ok(Self::Debezium),
-            Self::Debezium if config.is(UUID_MODE, "bytes") => Ok(Self::BinaryUuids),
-            format => Ok(format),
+    pub(super) fn choose(config: &Config, stored: Option<Self>) -> Self {
+        if config.is(UUID_MODE, "string") {
+            Self::Debezium
+        } else if config.is(UUID_MODE, "bytes") {
+            Self::BinaryUuids
+        } else {
+            stored.unwrap_or_default()
         }
     }
 }
@@ -109,20 +93,12 @@ impl<P: Position> Offset<P> {
         Self::read(json).map_err(|error| Error::config(format_args!("invalid offset {json}: {error}")))
     }
 
-    /// Only the first release stored legacy offsets without their format.
-    pub(super) fn output_version(json: &Json) -> OutputVersion {
-        match Self::read(json) {
-            Ok(offset) if offset.format == Format::Legacy && json.get("format").is_none() => OutputVersion::First,
-            _ => OutputVersion::Second,
-        }
-    }
-
     pub(super) fn to_json(&self) -> Result<Json> {
         let write = || -> serde_json::Result<Json> {
             let mut json = serde_json::to_value(&self.position)?;
-            json["format"] = serde_json::to_value(if self.format == Format::BinaryUuids { Format::Debezium } else { self.format })?;
+            json["format"] = "debezium".into();
             if P::HAD_BINARY_UUIDS && self.format == Format::Debezium {
-                json[UUID_MEMBER] = "string".into();
+                json[Format::UUID_MEMBER] = "string".into();
             }
             let members = [
                 ("snapshot", self.snapshot.as_ref().map(serde_json::to_string)),
@@ -144,8 +120,7 @@ impl<P: Position> Offset<P> {
     }
 
     fn read(json: &Json) -> Result<Self> {
-        let format = Option::<Format>::deserialize(&json["format"]).map_err(Error::config)?;
-        if format.is_none()
+        if json["format"].is_null()
             && let Some(position) = P::of_debezium(json)?
         {
             // Debezium cannot resume a snapshot either, and its rows may have been deleted since.
@@ -155,17 +130,16 @@ impl<P: Position> Offset<P> {
             let snapshot = is_copying.then(|| Progress::new(Replay::Everything));
             return Ok(Self { agenda: Agenda::of_debezium(json), ..Self::new(position, Format::Debezium, snapshot) });
         }
-        let has_binary_uuids = P::HAD_BINARY_UUIDS && format == Some(Format::Debezium) && json.get(UUID_MEMBER).is_none();
-        let unmarked = if json.get(P::LEGACY_MEMBER).is_some() { Format::Legacy } else { Format::Debezium };
+        let definitions = json["definitions"].as_str();
         Ok(Self {
             position: P::deserialize(json).map_err(Error::config)?,
-            format: if has_binary_uuids { Format::BinaryUuids } else { format.unwrap_or(unmarked) },
+            format: migration::format::<P>(json)?,
             snapshot: member(json, "snapshot")?,
             transaction: member(json, "transaction")?,
             agenda: member(json, "signals")?.unwrap_or_default(),
-            definitions: json["definitions"].as_str().map(Arc::from),
+            definitions: definitions.map(Arc::from),
             selection: member(json, "selection")?,
-            copies: member(json, "copies")?,
+            copies: member(json, "copies")?.map(|copies| migration::complete_copies(copies, definitions)),
             topics: member(json, "topics")?.unwrap_or_default(),
         })
     }

@@ -3,7 +3,7 @@
 use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Key, Kind};
 
-const FORMATS: Kind = Kind::Choice(&["auto", "debezium", "legacy"]);
+const FORMATS: Kind = Kind::Choice(&["auto", "debezium"]);
 const BINARY_MODES: Kind = Kind::Choice(&["bytes", "base64", "base64-url-safe", "hex"]);
 const ADJUSTMENTS: Kind = Kind::Choice(&["none", "avro", "avro_unicode"]);
 const FAILURE_MODES: Kind = Kind::Choice(&["fail", "warn", "skip", "ignore"]);
@@ -14,7 +14,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::required("database.hostname", Kind::String, "The server's host name or IP address."),
     Key::required("database.user", Kind::String, "The user to log in as."),
     Key::optional("database.password", Kind::Password, "The user's password."),
-    Key::with_default("record.format", FORMATS, "auto", "Debezium's records, or those of the first release. auto follows the offset."),
+    Key::with_default("record.format", FORMATS, "auto", "Records are Debezium's. debezium also continues at an offset of another format."),
     Key::optional("table.include.list", Kind::Patterns, "The tables to capture, as schema.table or database.table."),
     Key::optional("table.exclude.list", Kind::Patterns, "The tables to leave out."),
     Key::optional("snapshot.include.collection.list", Kind::Patterns, "The captured tables that the initial snapshot copies."),

@@ -10,13 +10,13 @@ use super::table::Column;
 
 /// It is part of the offset, so it has only hashes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Outline {
+pub(crate) struct Outline {
     /// One for the name, the type and the role of each column.
     columns: BTreeSet<u32>,
     pub(super) has_key: bool,
     /// Those of `columns` whose values keep the source's own form. `None` from release 0.7.0, until the table is first compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) kept_forms: Option<BTreeSet<u32>>,
+    pub(crate) kept_forms: Option<BTreeSet<u32>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -34,8 +34,6 @@ use super::source::SourceBlock;
 use super::table::{Table, TableName};
 use super::transaction::{Boundaries, Counts};
 
-const LOG_TARGET: &str = "milena_connect::database::capture::output";
-
 /// A batch is sent when its rows have about this size.
 pub(crate) const MAX_BATCH_BYTES: usize = 4 << 20;
 /// How long a record waits for others.
@@ -197,7 +195,7 @@ impl<P: Position> Output<P> {
     /// Fails unless the operator has chosen to skip what cannot be read.
     fn skip(&self, id: &str, error: Error) -> Result<()> {
         self.check_skippable(id, &error)?;
-        tracing::warn!(target: LOG_TARGET, change = id, error = ?error.to_string(), "change_skipped");
+        tracing::warn!(change = id, error = ?error.to_string(), "change_skipped");
         self.settings.metrics.changes_skipped.add(1);
         Ok(())
     }
@@ -275,22 +273,17 @@ impl<P: Position> Output<P> {
         let settings = self.settings.clone();
         let Settings { config, prefix, .. } = &*settings;
         if let Some((query, queries)) = config.get("heartbeat.action.query").zip(self.queries.as_mut()) {
-            match queries.execute(query).await {
-                // The first release never ran the query, so it must not stop a connector after the upgrade.
-                Err(error) if settings.modes.is_legacy() && error.kind() != ErrorKind::Retriable => {
-                    tracing::warn!(target: LOG_TARGET, error = ?config.redact(&error.to_string()), "heartbeat_query_failed");
-                }
-                result => result.map_err(|error| error.context("heartbeat.action.query"))?,
-            }
+            queries.execute(query).await.map_err(|error| error.context("heartbeat.action.query"))?;
         }
         let single = |name: &str, field: &str, kind, value: Value| {
-            let schema = settings.named(Schema::structure([(field, Schema::new(kind))]), &format!("io.debezium.connector.common.{name}"));
+            let schema =
+                super::source::named(Schema::structure([(field, Schema::new(kind))]), &format!("io.debezium.connector.common.{name}"));
             Struct::new(schema, vec![value]).map(Data::from)
         };
         let composed = [config.string("topic.heartbeat.prefix")?, config.string("topic.delimiter")?, prefix].concat();
         let key = single("ServerNameKey", "serverName", Type::String, prefix.as_str().into())?;
         let value = single("Heartbeat", "ts_ms", Type::Int64, wall_clock_ms().into())?;
-        let topic = config.get("topic.heartbeat.name").filter(|_| !settings.modes.is_legacy()).unwrap_or(&composed);
+        let topic = config.get("topic.heartbeat.name").unwrap_or(&composed);
         self.push([Record::new(topic, value).with_key(key)], 0);
         Ok(())
     }
@@ -314,12 +307,11 @@ impl<P: Position> Output<P> {
 }
 
 fn context_headers(settings: &Settings, connector: &str) -> Vec<Header> {
-    if settings.modes.is_legacy() || !settings.config.flag("extended.headers.enabled") {
+    if !settings.config.flag("extended.headers.enabled") {
         return Vec::new();
     }
-    // A UUID of version 7.
-    let (millis, [a, b]) = (wall_clock_ms(), [fastrand::u16(..0x1000), fastrand::u16(0x8000..0xc000)]);
-    let run = format!("{:08x}-{:04x}-7{a:03x}-{b:04x}-{:012x}", millis >> 16, millis & 0xffff, fastrand::u64(..1 << 48));
+    let run = uuid::Builder::from_unix_timestamp_millis(wall_clock_ms().unsigned_abs(), &std::array::from_fn(|_| fastrand::u8(..)));
+    let run = run.into_uuid().to_string();
     let headers = [("connectorLogicalName", settings.prefix.as_str()), ("taskId", "0"), ("connectorName", connector), ("runId", &run)];
     let header = |(name, value)| Header { name: format!("__debezium.context.{name}"), value: Data::new(Schema::new(Type::String), value) };
     headers.map(header).into()

@@ -74,7 +74,7 @@ impl Mask {
             (Self::Asterisks(length), _) => "*".repeat(*length).into(),
             (Self::Hash { algorithm, salt, serialized }, Value::String(text)) => {
                 let input = if *serialized { java_serialized(&text) } else { text.into_bytes() };
-                let mut hash = hex(digest::digest(algorithm, &[salt.as_bytes(), &input].concat()).as_ref());
+                let mut hash = hex::encode(digest::digest(algorithm, &[salt.as_bytes(), &input].concat()).as_ref());
                 hash.truncate(column.length.unwrap_or(usize::MAX));
                 hash.into()
             }
@@ -116,15 +116,11 @@ impl BinaryText {
         match (self, value) {
             (Self::Base64, Value::Bytes(bytes)) => BASE64_STANDARD.encode(bytes).into(),
             (Self::Base64UrlSafe, Value::Bytes(bytes)) => BASE64_URL_SAFE.encode(bytes).into(),
-            (Self::Hex, Value::Bytes(bytes)) => hex(&bytes).into(),
+            (Self::Hex, Value::Bytes(bytes)) => hex::encode(bytes).into(),
             (_, Value::Array(items)) => Value::Array(items.into_iter().map(|item| self.apply(item)).collect()),
             (_, value) => value,
         }
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 /// The stream header, a tag with the length, and the text in modified UTF-8.

@@ -1,9 +1,10 @@
 //! The options that both sources have, parsed.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_connect_api::{Bytes, Config, Error, Json, Problem, Result, Schema, Type, Value, json};
+use milena_connect_api::{Bytes, Config, Error, Json, Problem, Result, Type, Value, json};
+use milena_support::lock;
 use regex::{Regex, RegexBuilder};
 
 use super::copies::{Copies, StoredCopies};
@@ -87,6 +88,9 @@ fn check_repair(config: &Config) -> Result<()> {
         }
         return config.get("repair.request").map_or(Ok(()), |_| Err(Error::config("repair.request needs repair.enabled=true")));
     }
+    if config.is(ATOMIC.name, "false") {
+        return Err(Error::config("every repair is atomic; remove repair.atomic=false"));
+    }
     let needed = [
         (crate::faithful::KEY.name, "true"),
         ("skipped.operations", "none"),
@@ -115,7 +119,7 @@ impl Settings {
     }
 
     pub(crate) fn is_faithful(&self) -> bool {
-        self.config.flag(crate::faithful::KEY.name) && !self.modes.is_legacy()
+        self.config.flag(crate::faithful::KEY.name)
     }
 
     /// Whether its topics get one partition, in which alone a truncation has an order with the rows.
@@ -125,12 +129,7 @@ impl Settings {
 
     /// `namespace` is `Database::NAMESPACE`.
     pub(crate) fn new(config: Config, namespace: &str, exactly_once: bool, format: Format) -> Result<Self> {
-        if format == Format::Legacy && config.flag(REPAIR.name) {
-            return Err(Error::config("repair.enabled needs record.format=debezium"));
-        }
         let prefix = config.string("topic.prefix")?.to_owned();
-        // The release that wrote the legacy format ignored these options.
-        let adjustment = |option| if format == Format::Legacy { Adjustment::None } else { Adjustment::new(&config, option) };
         let mut masks = config.iter().filter_map(|(name, _)| Mask::parse(&config, name)).collect::<Result<Vec<_>>>()?;
         masks.sort_by_key(|(_, mask)| mask.rank());
         let signal_table = config.get("signal.data.collection").filter(|_| config.list("signal.enabled.channels").contains(&"source"));
@@ -148,13 +147,13 @@ impl Settings {
             prefix,
             tombstones: config.flag("tombstones.on.delete"),
             skipped: config.list("skipped.operations").into_iter().filter(|operation| *operation != "none").collect(),
-            skips_unchanged: config.flag("skip.messages.without.change") && format != Format::Legacy,
+            skips_unchanged: config.flag("skip.messages.without.change"),
             heartbeat_interval: config.millis("heartbeat.interval.ms")?,
             max_batch_records: config.number("max.batch.size")?,
             chunk_rows: config.number("incremental.snapshot.chunk.size")?,
             connector_boundaries: exactly_once && config.is("transaction.boundary", "connector"),
-            field_names: adjustment("field.name.adjustment.mode"),
-            schema_names: adjustment("schema.name.adjustment.mode"),
+            field_names: Adjustment::new(&config, "field.name.adjustment.mode"),
+            schema_names: Adjustment::new(&config, "schema.name.adjustment.mode"),
             binary_text: BinaryText::new(&config),
             selection: Selection::new(&config, namespace)?,
             copied_tables: list(&config, "snapshot.include.collection.list")?,
@@ -211,18 +210,13 @@ impl Settings {
     }
 
     fn topics(&self) -> Option<MutexGuard<'_, Topics>> {
-        Some(self.topics.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(lock(self.topics.as_ref()?))
     }
 
     /// The name of a topic below the prefix.
     pub(crate) fn topic(&self, parts: &[&str]) -> String {
         let name = [&[self.prefix.as_str()], parts].concat().join(self.config.get("topic.delimiter").unwrap_or("."));
         name.chars().map(|character| if is_topic_character(character) { character } else { '_' }).collect()
-    }
-
-    /// Names one of Debezium's own schemas. These have a version, except in the legacy format.
-    pub(crate) fn named(&self, schema: Schema, name: &str) -> Schema {
-        if self.modes.is_legacy() { schema.with_name(name) } else { schema.with_name(name).with_version(1) }
     }
 
     /// The type of binary data outside a table's columns.

@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::settings::whole_name;
 use super::table::TableName;
 
-const LOG_TARGET: &str = "milena_connect::database::capture::signal";
-
 /// These bound the size of the offset.
 const MAX_PENDING_SIGNALS: usize = 64;
 const MAX_SIGNAL_BYTES: usize = 8192;
@@ -93,7 +91,7 @@ impl Request {
             return self.clone();
         }
         let reason = if self.ordering.is_some() { "its key has changed" } else { "an earlier release did not store its key" };
-        tracing::info!(target: LOG_TARGET, table = ?self.table.to_string(), reason, "incremental_snapshot_restarted");
+        tracing::info!(table = ?self.table.to_string(), reason, "incremental_snapshot_restarted");
         Self { cursor: None, ..self.clone() }
     }
 }
@@ -156,7 +154,7 @@ impl Agenda {
             }
             "pause-snapshot" => self.paused = !self.requests.is_empty(),
             "resume-snapshot" => self.paused = false,
-            "log" => tracing::info!(target: LOG_TARGET, text = ?data["message"].as_str(), "signal_message"),
+            "log" => tracing::info!(text = ?data["message"].as_str(), "signal_message"),
             _ => return Err(Error::data("its type is not execute-snapshot, stop-snapshot, pause-snapshot, resume-snapshot or log")),
         }
         Ok(())

@@ -10,8 +10,6 @@ use tokio::sync::mpsc;
 use super::settings::Settings;
 use super::signal::Signal;
 
-const LOG_TARGET: &str = "milena_connect::database::capture::signal";
-
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(super) struct Delivered {
@@ -56,7 +54,7 @@ pub(super) async fn read(settings: Arc<Settings>, known: Option<String>, offset:
                 drop(signals.send(Ok(Delivered { signal, next_offset: record.offset() + 1, topic })).await);
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, error = ?settings.config.redact(&error.to_string()), "signal_topic_unreadable");
+                tracing::warn!(error = ?settings.config.redact(&error.to_string()), "signal_topic_unreadable");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }

@@ -9,7 +9,6 @@ use super::settings::Settings;
 /// The index of the block in an envelope, and of `snapshot` and `sequence` in the block.
 const SOURCE_FIELD: usize = 2;
 const SNAPSHOT_FIELD: usize = 4;
-const SEQUENCE_FIELD: usize = 6;
 const MARKS: [&str; 7] = ["true", "first", "first_in_data_collection", "last_in_data_collection", "last", "false", "incremental"];
 
 /// The varying part of the block.
@@ -25,44 +24,35 @@ pub(super) struct SourceBlock {
     pub(super) schema: Schema,
     connector: &'static str,
     name: String,
-    /// Where `sequence` comes from, in the format that has it among the shared fields.
-    sequence: Option<Sequence>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Sequence {
-    Null,
-    FirstDetail,
+    /// Whether the first of the details is `sequence`, which is among the shared fields.
+    has_sequence: bool,
 }
 
 impl SourceBlock {
     pub(super) fn new<P: Position>(settings: &Settings) -> Self {
-        let (text, time, legacy) = (Schema::new(Type::String), Schema::new(Type::Int64), settings.modes.is_legacy());
-        let marks = if legacy { &["true", "last", "false"][..] } else { &MARKS };
-        let snapshot = Mapping::Labels(names::ENUM, marks.iter().map(|mark| (*mark).to_owned()).collect()).schema().optional();
+        let (text, time) = (Schema::new(Type::String), Schema::new(Type::Int64));
+        let snapshot = Mapping::Labels(names::ENUM, MARKS.iter().map(|mark| (*mark).to_owned()).collect()).schema().optional();
         let mut fields = vec![
             ("version", text.clone()),
             ("connector", text.clone()),
             ("name", text.clone()),
             ("ts_ms", time.clone()),
-            ("snapshot", if legacy { snapshot } else { snapshot.with_default("false".into()) }),
+            ("snapshot", snapshot.with_default("false".into())),
             ("db", text.clone()),
+            ("sequence", text.optional()),
             ("ts_us", time.clone().optional()),
             ("ts_ns", time.optional()),
         ];
         let has_sequence = P::SOURCE_FIELDS.first().is_some_and(|(name, _)| *name == "sequence");
-        let own = if legacy { &P::SOURCE_FIELDS[..P::LEGACY_SOURCE_FIELDS] } else { &P::SOURCE_FIELDS[usize::from(has_sequence)..] };
-        let is_optional = |name| legacy || !P::REQUIRED_SOURCE_FIELDS.contains(name);
+        let own = &P::SOURCE_FIELDS[usize::from(has_sequence)..];
+        let is_optional = |name| !P::REQUIRED_SOURCE_FIELDS.contains(name);
         fields.extend(own.iter().map(|(name, kind)| (*name, Schema::new(kind.clone()).optional_if(is_optional(name)))));
-        if !legacy {
-            fields.insert(SEQUENCE_FIELD, ("sequence", text.optional()));
-        }
-        let connector = if legacy { P::CONNECTOR } else { P::connector(&settings.config) };
+        let connector = P::connector(&settings.config);
         Self {
-            schema: settings.named(Schema::structure(fields), &format!("io.debezium.connector.{connector}.Source")),
+            schema: named(Schema::structure(fields), &format!("io.debezium.connector.{connector}.Source")),
             connector,
             name: settings.prefix.clone(),
-            sequence: (!legacy).then_some(if has_sequence { Sequence::FirstDetail } else { Sequence::Null }),
+            has_sequence,
         }
     }
 
@@ -75,14 +65,16 @@ impl SourceBlock {
         let mut values = Vec::with_capacity(self.schema.fields().len());
         let (version, name) = (env!("CARGO_PKG_VERSION").into(), self.name.as_str().into());
         values.extend([version, self.connector.into(), name, millis, snapshot.into(), origin.database.into()]);
-        values.extend(self.sequence.map(|sequence| match sequence {
-            Sequence::Null => Value::Null,
-            Sequence::FirstDetail => details.next().unwrap_or_default(),
-        }));
+        values.push(if self.has_sequence { details.next().unwrap_or_default() } else { Value::Null });
         values.extend([micros, nanos].into_iter().chain(details));
         values.resize(self.schema.fields().len(), Value::Null);
         Struct::new(self.schema.clone(), values)
     }
+}
+
+/// Names one of Debezium's own schemas. These have a version.
+pub(crate) fn named(schema: Schema, name: &str) -> Schema {
+    schema.with_name(name).with_version(1)
 }
 
 /// Sets `source.snapshot` of a change event to `mark`, if it is one of `replaced`.

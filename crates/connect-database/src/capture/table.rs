@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use milena_connect_api::support::{EarlierValue, TableDefinition};
-use milena_connect_api::{Data, Error, ErrorKind, Field, Header, Result, Schema, Struct, Type, Value};
+use milena_connect_api::{Data, Error, ErrorKind, Field, Result, Schema, Struct, Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::Position;
@@ -17,8 +17,6 @@ use super::settings::Settings;
 use super::source::{SourceBlock, timestamps};
 use super::transaction::BLOCK;
 use crate::PLACEHOLDER;
-
-const LOG_TARGET: &str = "milena_connect::database::capture::table";
 
 pub(super) const MAX_TOPIC_BYTES: usize = 249;
 
@@ -63,8 +61,6 @@ pub(crate) struct Table {
     pub(super) outline: Outline,
     /// Whether it is an outbox whose key does not order its events.
     pub(super) is_unordered_outbox: bool,
-    /// The header of its truncations, if it has excluded columns that its schema does not list.
-    pub(super) excluded: Option<Header>,
     /// The schema of the record key, and the indexes of its columns.
     key: Option<(Schema, Vec<usize>)>,
     declared: Shape,
@@ -139,9 +135,9 @@ impl Table {
         Self::with_key::<P>(settings, name, columns, key)
     }
 
-    /// `key` has the indexes of Debezium's key columns, in key order. The legacy format and `message.key.columns` override it.
+    /// `key` has the indexes of Debezium's key columns, in key order. `message.key.columns` overrides it.
     pub(crate) fn with_key<P: Position>(settings: &Settings, name: TableName, mut columns: Vec<Column>, key: Vec<usize>) -> Result<Self> {
-        let (topic, legacy) = (settings.topic_of(&name), settings.modes.is_legacy());
+        let topic = settings.topic_of(&name);
         if topic.len() > MAX_TOPIC_BYTES {
             return Err(Error::config(format_args!("the topic name for {name} exceeds {MAX_TOPIC_BYTES} bytes; shorten topic.prefix")));
         }
@@ -162,7 +158,6 @@ impl Table {
         };
         let is_defined = settings.repairs && !settings.is_signal_table(&name);
         let excluded = Vec::from_iter((0..columns.len()).filter(|index| is_defined && !columns[*index].in_value).map(field_name));
-        let lists_excluded = settings.copies().lists_excluded;
         let shape = |is_lenient: bool| {
             let fields = (0..columns.len()).filter(|index| columns[*index].in_value).map(|index| {
                 let (column, schema) = (&columns[index], rewrites[index].schema(&columns[index], is_lenient));
@@ -176,16 +171,13 @@ impl Table {
             if is_defined {
                 row = TableDefinition::state_in(row, key.iter().copied().map(field_name).collect());
             }
-            if lists_excluded {
-                row = TableDefinition::state_excluded(row, excluded.clone());
-            }
+            row = TableDefinition::state_excluded(row, excluded.clone());
             Shape::new(row.with_name(schema_name("Value")), &source, schema_name("Envelope"))
         };
-        let key_schema = Schema::structure(key.iter().map(|index| (field_name(*index), rewrites[*index].schema(&columns[*index], legacy))));
+        let key_schema = Schema::structure(key.iter().map(|index| (field_name(*index), rewrites[*index].schema(&columns[*index], false))));
         let table = Self {
-            declared: shape(legacy),
+            declared: shape(false),
             lenient: shape(true),
-            excluded: TableDefinition::excluded_header(excluded).filter(|_| !lists_excluded),
             key: (!key.is_empty()).then(|| (key_schema.with_name(schema_name("Key")), key)),
             is_signal_table: settings.is_signal_table(&name),
             outline: Outline::of(&columns),
@@ -216,7 +208,7 @@ impl Table {
         let error = self.blame(column, error);
         let is_dispensable = error.kind() == ErrorKind::Data && !column.in_key && !column.in_record_key;
         let Some(metrics) = self.dropped_values.as_ref().filter(|_| is_dispensable) else { return Err(error) };
-        tracing::warn!(target: LOG_TARGET, error = ?error.to_string(), "value_dropped");
+        tracing::warn!(error = ?error.to_string(), "value_dropped");
         metrics.values_dropped.add(1);
         Ok(Value::Null)
     }
@@ -320,7 +312,7 @@ impl Rewrite {
         // Debezium masks neither keys nor columns of other types than text.
         if mask.is_some_and(|mask| column.in_record_key || !mask.changes(&column.mapping)) {
             let reason = if column.in_record_key { "the record key has it unmasked" } else { "it is not text" };
-            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), column = ?column.name, reason, "column_not_masked");
+            tracing::warn!(table = ?table.to_string(), column = ?column.name, reason, "column_not_masked");
         }
         let is_binary = column.mapping == Mapping::Bytes || column.mapping == Mapping::Array(Box::new(Mapping::Bytes));
         Self { mask: mask.filter(|mask| mask.changes(&column.mapping)).cloned(), text: settings.binary_text.filter(|_| is_binary) }
@@ -363,13 +355,9 @@ fn record_key(settings: &Settings, name: &TableName, columns: &[Column], of_debe
     for pattern in settings.key_patterns(name) {
         let matching: Vec<_> = (0..columns.len()).filter(|index| pattern.is_match(&columns[*index].name)).collect();
         if matching.is_empty() && !columns.is_empty() {
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), pattern = ?pattern.as_str(), "key_column_not_found");
+            tracing::warn!(table = ?name.to_string(), pattern = ?pattern.as_str(), "key_column_not_found");
         }
         chosen.extend(matching.into_iter().filter(|index| !chosen.contains(index)).collect::<Vec<_>>());
     }
-    match chosen.is_empty() {
-        false => chosen,
-        true if settings.modes.is_legacy() => (0..columns.len()).filter(|index| columns[*index].in_key).collect(),
-        true => of_debezium,
-    }
+    if chosen.is_empty() { of_debezium } else { chosen }
 }

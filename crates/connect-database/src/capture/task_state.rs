@@ -1,8 +1,9 @@
 //! What the reader of a capture task shares with the worker: the state of its tables' copies, its checkpoints and its metrics.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use milena_connect_api::support::{Checkpoint, OutdatedTable, SourceMetrics, SourceSample};
+use milena_support::lock;
 use tokio::time::Instant;
 
 use super::checkpoints::Checkpoints;
@@ -24,13 +25,13 @@ impl TaskState {
 
     /// `Copies` reads no clock, so this also sets its time.
     pub(super) fn copies(&self) -> MutexGuard<'_, Copies> {
-        let mut copies = self.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copies = lock(&self.copies);
         copies.now = self.started.get_or_init(Instant::now).elapsed();
         copies
     }
 
     pub(super) fn checkpoints(&self) -> MutexGuard<'_, Checkpoints> {
-        self.checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.checkpoints)
     }
 }
 

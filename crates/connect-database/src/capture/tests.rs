@@ -27,7 +27,7 @@ impl Position for Counter {
 pub(super) fn settings(options: &[(&str, &str)], exactly_once: bool) -> Arc<Settings> {
     let options = [&[("topic.prefix", "db"), ("skipped.operations", "none"), ("extended.headers.enabled", "false")], options].concat();
     let config = Config::new(properties(&options), &[options::OPTIONS, &[crate::PLACEHOLDER]].concat());
-    Arc::new(Settings::new(config.clone(), "schema", exactly_once, Format::choose(&config, None).unwrap()).unwrap())
+    Arc::new(Settings::new(config.clone(), "schema", exactly_once, Format::choose(&config, None)).unwrap())
 }
 
 /// Each column has a name, a type, and whether it is in the key.
@@ -272,9 +272,9 @@ fn the_placeholder_of_a_binary_column_is_not_encoded() {
 }
 
 #[tokio::test]
-async fn the_legacy_format_keeps_updates_without_a_change() {
-    for (format, expected) in [("legacy", "o:u1"), ("debezium", "")] {
-        let settings = settings(&[("record.format", format), ("skip.messages.without.change", "true")], true);
+async fn updates_without_a_change_are_skipped_on_request() {
+    for (skips, expected) in [("false", "o:u1"), ("true", "")] {
+        let settings = settings(&[("skip.messages.without.change", skips)], true);
         let table = table_with(&settings, "orders", &[("id", Mapping::Int64, true), ("note", Mapping::String, false)]);
         let (mut output, mut batches) = output(settings, None);
         output.change(&table, Change::Update(Some(row(1, "a")), row(1, "a")), origin()).unwrap();

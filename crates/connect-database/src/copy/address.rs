@@ -24,15 +24,6 @@ pub struct Address {
     jdbc: String,
 }
 
-/// What a URL means where it says nothing. A copy keeps the conventions with which it began.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Conventions {
-    Libpq,
-    /// Those of releases before 0.8.0, which read fewer variables, and accept more servers.
-    Earlier,
-}
-
 impl Address {
     /// Whether `text` has the scheme of a database.
     pub fn is_database(text: &str) -> bool {
@@ -41,16 +32,6 @@ impl Address {
 
     /// `variable` returns an environment variable. Without a password in the URL, it is in `password_variable` or the database's own.
     pub fn parse(text: &str, password_variable: &str, variable: impl Fn(&str) -> Option<String>) -> Result<Self> {
-        Self::parse_with(Conventions::Earlier, text, password_variable, variable)
-    }
-
-    /// As [`parse`](Self::parse), which has the earlier conventions.
-    pub fn parse_with(
-        conventions: Conventions,
-        text: &str,
-        password_variable: &str,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<Self> {
         let (scheme, rest) = split_scheme(text).ok_or_else(|| Error::config(FORM))?;
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (login, location) = location.rsplit_once('@').unwrap_or(("", location));
@@ -70,28 +51,14 @@ impl Address {
         let password =
             password.or_else(|| variable(password_variable)).or_else(|| variable(if is_postgres { "PGPASSWORD" } else { "MYSQL_PWD" }));
         if is_postgres {
-            parameters.inherit(conventions, &variable);
+            parameters.inherit(&variable);
         }
-        let query = parameters.into_query(conventions, if is_postgres { "sslrootcert" } else { "serverSslCert" });
-        let location = if is_postgres && conventions == Conventions::Libpq { complete(location, &variable) } else { location.to_owned() };
+        let query = parameters.into_query(if is_postgres { "sslrootcert" } else { "serverSslCert" });
+        let location = if is_postgres { complete(location, &variable) } else { location.to_owned() };
         let jdbc = format!("jdbc:{scheme}://{location}{}{query}", if query.is_empty() { "" } else { "?" });
         let login = [("connection.url", &*jdbc), ("connection.username", &user), ("connection.password", &password.unwrap_or_default())];
         let url = Url::parse_in(Vendor::Debezium, &Config::new(properties(&login), &[]), FORM)?;
         Ok(Self { url, jdbc })
-    }
-
-    /// What this address does less well than `libpq`, which is the same URL under those conventions, and how to change that.
-    pub fn shortcomings(&self, libpq: Option<&Self>) -> Vec<String> {
-        let own = &self.url.endpoint;
-        let other = libpq.map(|libpq| &libpq.url.endpoint);
-        let mut shortcomings = Vec::new();
-        if other.is_some_and(|other| other.port != own.port) {
-            shortcomings.push(format!("this copy ignores PGPORT, and connects to {self}; write the port in its URL"));
-        }
-        if other.is_none_or(|other| other.tls != own.tls) {
-            shortcomings.push(format!("this copy verifies {self} less strictly than a new copy would; set sslmode=verify-full in its URL"));
-        }
-        shortcomings
     }
 
     pub fn database(&self) -> &str {
@@ -112,7 +79,6 @@ impl Address {
             ("database.password", &endpoint.password),
             ("faithful.copy", "true"),
             ("repair.enabled", "true"),
-            ("repair.atomic", "true"),
             ("topic.names.unique", "true"),
             ("extended.headers.enabled", "false"),
         ]);
@@ -240,38 +206,36 @@ pub(super) fn decode(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn parse(conventions: Conventions, url: &str, environment: &str) -> Result<Address> {
+    fn parse(url: &str, environment: &str) -> Result<Address> {
         let variable = |name: &str| environment.split(' ').find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
-        Address::parse_with(conventions, url, "PASSWORD", variable)
+        Address::parse(url, "PASSWORD", variable)
     }
 
     #[test]
-    fn a_new_copy_verifies_the_server_as_libpq_does() {
-        use TlsMode::{Prefer, Require, VerifyCa, VerifyFull};
+    fn a_copy_verifies_the_server_as_libpq_does() {
+        use TlsMode::{Prefer, VerifyCa, VerifyFull};
         let home = tempfile::tempdir().unwrap();
         std::fs::create_dir(home.path().join(".postgresql")).unwrap();
         std::fs::write(home.path().join(".postgresql/root.crt"), "").unwrap();
         let with_file = format!("HOME={}", home.path().display());
         let cases = [
-            ("postgres://app@db/shop?sslmode=verify-ca", "", VerifyCa, VerifyFull),
-            ("postgres://app@db/shop?sslmode=verify-ca&sslrootcert=system", "", VerifyCa, VerifyFull),
-            ("mysql://app@db/shop?ssl-mode=VERIFY_CA", "", VerifyCa, VerifyFull),
-            ("postgres://app@db/shop?sslmode=verify-ca", &with_file, VerifyCa, VerifyCa),
-            ("postgres://app@db/shop?sslmode=require", &with_file, Require, VerifyCa),
-            ("postgres://app@db/shop", &with_file, Prefer, Prefer),
-            ("postgres://app@db/shop", "PGCHANNELBINDING=require", Prefer, VerifyFull),
-            ("postgres://app@db/shop?channel_binding=prefer", "PGCHANNELBINDING=require", Prefer, Prefer),
+            ("postgres://app@db/shop?sslmode=verify-ca", "", VerifyFull),
+            ("postgres://app@db/shop?sslmode=verify-ca&sslrootcert=system", "", VerifyFull),
+            ("mysql://app@db/shop?ssl-mode=VERIFY_CA", "", VerifyFull),
+            ("postgres://app@db/shop?sslmode=verify-ca", &with_file, VerifyCa),
+            ("postgres://app@db/shop?sslmode=require", &with_file, VerifyCa),
+            ("postgres://app@db/shop", &with_file, Prefer),
+            ("postgres://app@db/shop", "PGCHANNELBINDING=require", VerifyFull),
+            ("postgres://app@db/shop?channel_binding=prefer", "PGCHANNELBINDING=require", Prefer),
         ];
-        for (url, environment, earlier_mode, mode) in cases {
-            let earlier = parse(Conventions::Earlier, url, environment).unwrap();
-            let address = parse(Conventions::Libpq, url, environment).unwrap();
-            assert_eq!([earlier.url.endpoint.tls, address.url.endpoint.tls], [earlier_mode, mode], "{url} {environment}");
-            assert_eq!(earlier.shortcomings(Some(&address)).is_empty(), earlier_mode == mode, "{url} {environment}");
+        for (url, environment, mode) in cases {
+            let address = parse(url, environment).unwrap();
+            assert_eq!(address.url.endpoint.tls, mode, "{url} {environment}");
         }
     }
 
     #[test]
-    fn libpqs_variables_complete_the_url_of_a_new_copy() {
+    fn libpqs_variables_complete_the_url() {
         let environment = "PGHOST=::1 PGPORT=6432 PGDATABASE=a/b";
         let cases = [
             ("postgres://app@", "postgres://::1:6432/a/b"),
@@ -281,10 +245,9 @@ mod tests {
             ("mysql://app@db/shop", "mysql://db:3306/shop"),
         ];
         for (url, expected) in cases {
-            assert_eq!(parse(Conventions::Libpq, url, environment).unwrap().to_string(), expected);
+            assert_eq!(parse(url, environment).unwrap().to_string(), expected);
         }
-        assert!(parse(Conventions::Libpq, "postgres://app@/shop", "PGHOST=/run/postgresql").is_err());
-        assert_eq!(parse(Conventions::Earlier, "postgres://app@db/shop", environment).unwrap().to_string(), "postgres://db:5432/shop");
+        assert!(parse("postgres://app@/shop", "PGHOST=/run/postgresql").is_err());
     }
 
     #[test]
@@ -308,8 +271,7 @@ mod tests {
         ];
         for (scheme, query, environment, tls, roots) in cases {
             let url = format!("{scheme}://app:secret@db/shop?{query}");
-            let address = parse(Conventions::Libpq, &url, environment).unwrap();
-            assert!(parse(Conventions::Earlier, &url, environment).unwrap().shortcomings(Some(&address)).is_empty(), "{query}");
+            let address = parse(&url, environment).unwrap();
             assert_eq!((address.url.endpoint.tls, address.url.endpoint.roots.as_deref()), (tls, roots), "{query} {environment}");
             address.capture_options("copy").unwrap();
         }

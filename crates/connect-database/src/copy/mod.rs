@@ -13,7 +13,7 @@ mod verify;
 
 use milena_connect_api::{Config, Connector, Error, Json, Properties, Result};
 
-pub use self::address::{Address, Conventions};
+pub use self::address::Address;
 use self::inventory::Listed;
 pub use self::target::SqlTarget;
 pub use self::verify::{Comparison, Verdict};
@@ -71,13 +71,6 @@ impl Databases {
 
     pub fn sql_target(&self) -> Option<SqlTarget> {
         self.target.clone().map(SqlTarget::new)
-    }
-
-    /// See [`Address::shortcomings`]. `libpq` is `None` if those conventions refuse a URL.
-    pub fn shortcomings(&self, libpq: Option<&Self>) -> Vec<String> {
-        let mut shortcomings = self.source.shortcomings(libpq.map(|libpq| &libpq.source));
-        shortcomings.extend(self.target.iter().flat_map(|target| target.shortcomings(libpq.and_then(|libpq| libpq.target.as_ref()))));
-        shortcomings
     }
 
     pub fn has_slot(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::address::{Conventions, decode};
+use super::address::decode;
 use crate::endpoint::{SYSTEM_ROOTS, TlsMode};
 
 /// The values are encoded as in a URL.
@@ -49,25 +49,24 @@ impl Parameters {
     }
 
     /// Adds what libpq takes from the environment.
-    pub(super) fn inherit(&mut self, conventions: Conventions, variable: impl Fn(&str) -> Option<String>) {
+    pub(super) fn inherit(&mut self, variable: impl Fn(&str) -> Option<String>) {
         let encoded = |text: String| utf8_percent_encode(&text, NON_ALPHANUMERIC).to_string();
         let set = |name: &str| variable(name).filter(|value| !value.is_empty());
         if self.mode.is_none() && !self.has_driver_mode {
             self.mode = set("PGSSLMODE").map(encoded);
         }
-        let follows_libpq = conventions == Conventions::Libpq;
-        self.needs_verification |= follows_libpq && !self.has_channel_binding && set("PGCHANNELBINDING").as_deref() == Some("require");
+        self.needs_verification |= !self.has_channel_binding && set("PGCHANNELBINDING").as_deref() == Some("require");
         let verifies = self.needs_verification || matches!(self.tls(), Some(TlsMode::VerifyCa | TlsMode::VerifyFull));
         let usual_file =
             || set("HOME").map(|home| format!("{home}/.postgresql/root.crt")).filter(|path| std::path::Path::new(path).exists());
         let named = set("PGSSLROOTCERT")
             .filter(|roots| verifies || self.tls() == Some(TlsMode::Require) || self.mode.is_none() && roots == SYSTEM_ROOTS);
-        let reads_file = verifies || follows_libpq && self.tls() == Some(TlsMode::Require);
+        let reads_file = verifies || self.tls() == Some(TlsMode::Require);
         self.roots = self.roots.take().or_else(|| named.or_else(|| usual_file().filter(|_| reads_file)).map(encoded));
     }
 
     /// The query of the JDBC URL, in which `roots_name` takes the trusted certificates.
-    pub(super) fn into_query(mut self, conventions: Conventions, roots_name: &str) -> String {
+    pub(super) fn into_query(mut self, roots_name: &str) -> String {
         let has_system_roots = self.roots.as_deref() == Some(SYSTEM_ROOTS);
         let is_weak = self.mode.is_none() || matches!(self.tls(), Some(TlsMode::Prefer | TlsMode::Require));
         if is_weak && (self.needs_verification || has_system_roots) {
@@ -80,7 +79,7 @@ impl Parameters {
             self.roots.get_or_insert_with(|| SYSTEM_ROOTS.to_owned());
         }
         // Anyone can get a certificate for a host of their own from the system's authorities.
-        if conventions == Conventions::Libpq && self.tls() == Some(TlsMode::VerifyCa) && self.roots.as_deref() == Some(SYSTEM_ROOTS) {
+        if self.tls() == Some(TlsMode::VerifyCa) && self.roots.as_deref() == Some(SYSTEM_ROOTS) {
             self.mode = Some("verify-full".to_owned());
         }
         self.others.extend(self.mode.map(|mode| format!("sslmode={mode}")));

@@ -1,7 +1,6 @@
 //! Follows the foreign keys that change rows of captured tables. Before MySQL 9.6, the server does not log those rows.
 //!
-//! With atomic repairs, a change that can cascade makes the tables that it reaches stale. Any other repair would empty their copies at each
-//! cascade, so it only reports the tables that have such a key, unless the connector has followed cascades before.
+//! With repairs, a change that can cascade makes the tables that it reaches stale. Otherwise it only reports the tables that have such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +14,7 @@ use super::{BinlogPosition, MySql, catalog, status};
 use crate::capture::Position;
 use crate::capture::copies::Uncovered;
 use crate::capture::table::TableName;
-use crate::faithful::ATOMIC;
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::cascades";
 const NO_SUCH_TABLE: u16 = 1146;
 const RISK: &str = "the server does not log the rows that a foreign key deletes or updates, so a copy keeps them as they were";
 const REMEDY: &str = "change these rows with statements of their own before their parent's, or after a cascade, copy the table again \
@@ -39,8 +36,7 @@ pub(super) struct Cascades {
 
 impl Cascades {
     pub(super) async fn read(server: &MySql, connection: &mut Conn) -> Result<Self> {
-        let is_atomic = server.settings.repairs && server.settings.config.flag(ATOMIC.name);
-        let is_followed = is_atomic || server.settings.copies().has_followed_cascades;
+        let is_followed = server.settings.repairs;
         let mut cascades = Self { is_followed, ..Self::default() };
         let tables = catalog::captured_tables(server, connection).await?.into_keys().collect();
         cascades.load(server, connection, tables).await?;
@@ -101,7 +97,7 @@ impl Cascades {
             let own = keys.as_deref().unwrap_or_default();
             let had_keys = self.definitions.get(&table).is_some_and(|former| former.iter().flatten().next().is_some());
             if !own.is_empty() && !had_keys && !self.is_followed {
-                tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), risk = RISK, remedy = REMEDY, "table_cascades_not_logged");
+                tracing::warn!(table = ?table.to_string(), risk = RISK, remedy = REMEDY, "table_cascades_not_logged");
             }
             let parents = own.iter().map(|key| &key.parent).filter(|parent| !self.definitions.contains_key(parent));
             tables.extend(parents.filter(|_| self.is_followed).cloned());
@@ -119,8 +115,7 @@ impl Cascades {
         for (table, keys) in self.definitions.iter().filter(|_| server.settings.is_faithful()) {
             match keys {
                 Some(keys) if !keys.is_empty() && !self.is_followed => {
-                    let options = if server.settings.repairs { "repair.atomic=true" } else { "repair.enabled=true and repair.atomic=true" };
-                    uncovered.insert(table.clone(), Uncovered { cause: RISK.to_owned(), remedy: format!("set {options}") });
+                    uncovered.insert(table.clone(), Uncovered { cause: RISK.to_owned(), remedy: "set repair.enabled=true".to_owned() });
                 }
                 None if self.is_followed => {
                     let cause = format!("changes cascade to it from {table}, whose own foreign keys the user may not read");

@@ -134,8 +134,7 @@ impl Definition {
     pub(super) fn complete(&self, server: &MySql, column: &mut Column) {
         if self.sql_type.mapping(server.settings.modes).as_ref() == Ok(&column.mapping) {
             column.length = self.length;
-            let declared = self.default.as_ref().filter(|_| !server.settings.modes.is_legacy());
-            column.default = declared.and_then(|declared| declared.value(&self.sql_type, column, server.calendar));
+            column.default = self.default.as_ref().and_then(|declared| declared.value(&self.sql_type, column, server.calendar));
         }
         // The server does not keep the default with which a column was added. The stream reports a change of it.
         column.earlier = match (&self.default, &column.default) {

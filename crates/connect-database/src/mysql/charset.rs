@@ -43,7 +43,7 @@ impl Charsets {
     /// The server supplies the tables of its single-byte character sets.
     pub(super) async fn load(connection: &mut Conn) -> Result<Self> {
         let sets = "SELECT CHARACTER_SET_NAME, MAXLEN FROM information_schema.CHARACTER_SETS";
-        let (mut by_name, all_bytes) = (BTreeMap::new(), (0..=u8::MAX).map(|byte| format!("{byte:02x}")).collect::<String>());
+        let (mut by_name, all_bytes) = (BTreeMap::new(), hex::encode(Vec::from_iter(0..=u8::MAX)));
         for (name, width) in connection.query::<(String, u32), _>(sets).await.map_err(error)? {
             let charset = match (name.as_str(), width) {
                 ("binary", _) => Charset::Binary,

@@ -56,10 +56,7 @@ impl Declared {
                 let bits = u64::from_str_radix(text.trim_matches(['b', '\'']), 2).ok()?.to_be_bytes();
                 Sql::Bytes(bits.get(bits.len().checked_sub(length.div_ceil(8).into())?..)?.to_vec())
             }
-            SqlType::String(Charset::Binary) if text.starts_with("0x") => {
-                let bytes = (2..text.len()).step_by(2).map(|index| u8::from_str_radix(text.get(index..index + 2)?, 16).ok());
-                Sql::Bytes(bytes.collect::<Option<_>>()?)
-            }
+            SqlType::String(Charset::Binary) if text.starts_with("0x") => Sql::Bytes(hex::decode(&text[2..]).ok()?),
             SqlType::Uuid if column.mapping != Mapping::Bytes => return Some(text.as_str().into()),
             _ => text.into(),
         };

@@ -114,7 +114,7 @@ impl Database for MySql {
             return Err(config.invalid("database.server.id", "an ID other than the server's own"));
         }
         let is_mariadb = variables.get("version").is_some_and(|version| version.contains("MariaDB"));
-        let includes_query = config.flag("include.query") && !settings.modes.is_legacy();
+        let includes_query = config.flag("include.query");
         if is_mariadb && includes_query {
             return Err(config.invalid("include.query", "false for MariaDB, whose statements the connector cannot request"));
         }

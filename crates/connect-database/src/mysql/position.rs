@@ -54,7 +54,6 @@ impl Position for BinlogPosition {
         ("thread", Type::Int64),
         ("query", Type::String),
     ];
-    const LEGACY_SOURCE_FIELDS: usize = 6;
     const REQUIRED_SOURCE_FIELDS: &[&str] = &["server_id", "file", "pos", "row"];
     const LEGACY_MEMBER: &str = "created";
     const HAD_BINARY_UUIDS: bool = true;

@@ -13,7 +13,6 @@ use super::catalog::{Storage, quote_table};
 use super::client::error;
 use crate::capture::table::TableName;
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::privileges";
 /// The name of no database and no table. Only a privilege on all of them covers it.
 const ABSENT: &str = "milena-permission-probe-5f0c1e7a";
 
@@ -44,7 +43,7 @@ pub(super) async fn check_before_snapshot(server: &MySql, connection: &mut Conn,
     for database in scopes {
         if is_denied(connection, &TableName::new(database.clone().unwrap_or_else(|| ABSENT.to_owned()), ABSENT.to_owned())).await? {
             let hint = "tables without SELECT are not copied; grant it on the whole database, or name each table in table.include.list";
-            tracing::warn!(target: LOG_TARGET, database = ?database.as_deref().unwrap_or("*"), hint, "snapshot_limited_by_privileges");
+            tracing::warn!(database = ?database.as_deref().unwrap_or("*"), hint, "snapshot_limited_by_privileges");
         }
     }
     Ok(())
@@ -54,11 +53,8 @@ pub(super) async fn check_before_snapshot(server: &MySql, connection: &mut Conn,
 pub(super) async fn check_unlisted(server: &MySql, connection: &mut Conn, name: &TableName) -> Result<()> {
     let settings = &server.settings;
     let takes_snapshots = ["initial", "when_needed", "always"].iter().any(|mode| settings.config.is("snapshot.mode", mode));
-    // A connector of the first release keeps running, and the signal table's earlier rows are not needed.
-    let is_copied = takes_snapshots
-        && (settings.repairs || settings.is_in_snapshot(name))
-        && !settings.modes.is_legacy()
-        && !settings.is_signal_table(name);
+    // The signal table's earlier rows are not needed.
+    let is_copied = takes_snapshots && (settings.repairs || settings.is_in_snapshot(name)) && !settings.is_signal_table(name);
     if is_copied && is_denied(connection, name).await? {
         return Err(Error::failed(format_args!(
             "the user lacks SELECT on {name}, so a snapshot has not copied its rows; grant that and request an incremental snapshot, \

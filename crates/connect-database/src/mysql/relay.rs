@@ -26,7 +26,6 @@ use super::client;
 use crate::endpoint::{CONNECT_TIMEOUT, Endpoint};
 use crate::transport;
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::relay";
 const MAX_LOGIN_PACKET_BYTES: usize = 64 << 10;
 const BUFFER_BYTES: usize = 64 << 10;
 /// An SSLRequest is the start of the handshake response, up to the user name.
@@ -62,7 +61,7 @@ pub(super) async fn connect(options: OptsBuilder, endpoint: &Endpoint) -> Result
     let (host, port) = (endpoint.host.clone(), endpoint.port);
     tokio::spawn(async move {
         if let Err(error) = relay.await {
-            tracing::warn!(target: LOG_TARGET, host, port, %error, "database_connection_lost");
+            tracing::warn!(host, port, %error, "database_connection_lost");
         }
     });
     Ok(connection)

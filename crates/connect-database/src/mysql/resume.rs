@@ -11,8 +11,6 @@ use super::position::FIRST_EVENT;
 use super::{BinlogPosition, MySql, status};
 use crate::capture::{Gap, Position};
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::resume";
-
 /// Returns the position on this server, with the server's IDs.
 pub(super) async fn locate(server: &MySql, connection: &mut Conn, stored: &BinlogPosition) -> Result<Result<BinlogPosition, Gap>> {
     let BinlogPosition { file, pos, .. } = stored;
@@ -38,7 +36,7 @@ pub(super) async fn locate(server: &MySql, connection: &mut Conn, stored: &Binlo
             let Some(position) = relocate(server, connection, &logs, gtids).await? else {
                 return Ok(Err(Gap(format!("{reason}, and this server's log does not continue after the GTIDs {gtids}"))));
             };
-            tracing::info!(target: LOG_TARGET, ?reason, file = ?position.file, pos = position.pos, "resumed_by_gtid");
+            tracing::info!(?reason, file = ?position.file, pos = position.pos, "resumed_by_gtid");
             position
         }
         (Some(reason), _) => return Ok(Err(Gap(reason))),

@@ -23,8 +23,6 @@ use super::values::{Calendar, SqlType, convert_cell};
 use super::{BinlogPosition, MySql, privileges};
 use crate::capture::table::{Column, Row, Table, TableName};
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::rows";
-
 /// A captured table, with the encodings of its columns.
 pub(super) struct Layout {
     pub(super) table: Table,
@@ -63,7 +61,7 @@ impl Layout {
         if definitions.is_empty() {
             privileges::check_unlisted(server, connection, &name).await?;
             let hint = "unless the table has been dropped, the user lacks SELECT on it, and snapshots omit its rows";
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), hint, "captured_table_hidden");
+            tracing::warn!(table = ?name.to_string(), hint, "captured_table_hidden");
         }
         let mut layout = Self::new(server, &definitions, name, &map)?;
         layout.encodings.iter_mut().zip(is_compressed).for_each(|(encoding, is_compressed)| encoding.is_compressed = is_compressed);
@@ -129,9 +127,7 @@ impl Layout {
             let is_null = (nulls[index / 8] >> (index % 8)) & 1 == 1;
             let logged = (!is_null).then(|| encoding.read(data)).transpose().map_err(|error| self.table.blame(column, malformed(error)))?;
             let value = logged.filter(|_| column.is_used()).map_or(Ok(Value::Null), |value| {
-                encoding
-                    .as_queried(value, self.calendar.is_legacy)
-                    .and_then(|value| convert_cell(&self.table, column, self.calendar, value))
+                encoding.as_queried(value).and_then(|value| convert_cell(&self.table, column, self.calendar, value))
             });
             match value.or_else(|error| self.table.salvage(column, error)) {
                 Ok(value) => row.push(value),
@@ -208,13 +204,11 @@ impl Encoding {
     }
 
     /// The value as a query returns it, except that Debezium's JSON from the log has no spaces.
-    fn as_queried(&self, value: BinlogValue<'_>, is_legacy: bool) -> Result<Sql> {
+    fn as_queried(&self, value: BinlogValue<'_>) -> Result<Sql> {
         let value = match value {
             BinlogValue::Value(Sql::Bytes(stored)) if self.is_compressed => Sql::Bytes(decompress(&stored)?),
             BinlogValue::Value(value) => value,
-            BinlogValue::Jsonb(json) => {
-                json_text(json.parse().map_err(|error| Error::data(malformed(error)))?, if is_legacy { " " } else { "" }).into()
-            }
+            BinlogValue::Jsonb(json) => json_text(json.parse().map_err(|error| Error::data(malformed(error)))?).into(),
             BinlogValue::JsonDiff(_) => return Err(Error::data("partial JSON updates are not supported")),
         };
         Ok(match (&self.sql_type, value) {
@@ -245,17 +239,16 @@ pub(super) fn malformed(error: io::Error) -> Error {
 }
 
 /// `space` follows each comma and colon. The library's own conversion turns decimals into strings.
-fn json_text(json: JsonDom, space: &str) -> String {
-    let comma = format!(",{space}");
+fn json_text(json: JsonDom) -> String {
     match json {
         JsonDom::Container(JsonContainer::Array(items)) => {
-            format!("[{}]", items.into_iter().map(|item| json_text(item, space)).collect::<Vec<_>>().join(&comma))
+            format!("[{}]", items.into_iter().map(json_text).collect::<Vec<_>>().join(","))
         }
         JsonDom::Container(JsonContainer::Object(members)) => {
             let mut members: Vec<_> = members.into_iter().collect();
             members.sort_by_key(|(name, _)| name.len());
-            let members = members.into_iter().map(|(name, value)| format!("{}:{space}{}", Json::from(name), json_text(value, space)));
-            format!("{{{}}}", members.collect::<Vec<_>>().join(&comma))
+            let members = members.into_iter().map(|(name, value)| format!("{}:{}", Json::from(name), json_text(value)));
+            format!("{{{}}}", members.collect::<Vec<_>>().join(","))
         }
         JsonDom::Scalar(JsonScalar::Number(JsonNumber::Decimal(number))) => number.to_string(),
         JsonDom::Scalar(scalar) => Json::from(scalar).to_string(),
@@ -296,7 +289,7 @@ mod tests {
     fn decode(wire_type: ColumnType, metadata: &[u8], charset: Charset, bytes: &[u8]) -> Result<String> {
         let encoding = Encoding::new(wire_type, metadata, false, charset, vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()])?;
         let (mut data, mapping) = (ParseBuf(bytes), encoding.sql_type.mapping(Modes::default())?);
-        let queried = encoding.as_queried(encoding.read(&mut data).map_err(malformed)?, false)?;
+        let queried = encoding.as_queried(encoding.read(&mut data).map_err(malformed)?)?;
         let value = convert(&table("t", &[("c", mapping.clone(), false)]).columns[0], Calendar::default(), queried)?;
         assert!(data.is_empty(), "{wire_type:?} left bytes unread");
         value.check(&mapping.schema().optional()).map(|()| value.to_string())

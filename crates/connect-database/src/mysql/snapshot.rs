@@ -12,8 +12,6 @@ use crate::capture::mapping::SortOrder;
 use crate::capture::output::{Output, Unreadable};
 use crate::capture::table::TableName;
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::snapshot";
-
 /// An open transaction that holds a metadata lock on each captured table.
 pub(crate) struct Snapshot {
     connection: Conn,
@@ -37,7 +35,7 @@ impl Snapshot {
         let captured = catalog::captured_tables(server, &mut connection).await?;
         privileges::check_before_snapshot(server, &mut connection, &captured).await?;
         if captured.is_empty() {
-            tracing::warn!(target: LOG_TARGET, "no_table_captured");
+            tracing::warn!("no_table_captured");
         }
         let mut tables = Vec::new();
         for (name, storage) in captured.into_iter().filter(|(name, _)| server.settings.is_in_snapshot(name)) {
@@ -150,10 +148,7 @@ fn is_invalid(column: &str) -> String {
 
 /// The date that `values::convert` makes of a key column.
 fn replaced_date(column: &str, calendar: Calendar) -> String {
-    let mut cases = format!("WHEN {} THEN '1970-01-01'", is_invalid(column));
-    if !calendar.is_legacy {
-        cases += &format!(" WHEN YEAR({column}) = 0 THEN '1970-01-01'");
-    }
+    let mut cases = format!("WHEN {} THEN '1970-01-01' WHEN YEAR({column}) = 0 THEN '1970-01-01'", is_invalid(column));
     for (limit, century) in Calendar::CENTURIES.into_iter().filter(|_| calendar.adjusts_years) {
         cases += &format!(" WHEN YEAR({column}) < {limit} THEN DATE_ADD({column}, INTERVAL {century} YEAR)");
     }

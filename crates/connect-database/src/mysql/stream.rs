@@ -13,7 +13,7 @@ use mysql_common::binlog::events::{BinlogEventHeader, EventData, QueryEvent, Row
 use mysql_common::io::ParseBuf;
 
 use super::cascades::Cascades;
-use super::catalog::{self, Described};
+use super::catalog;
 use super::dump::{Dump, Group, Logged, MYSQL_HEARTBEAT_V2, Start};
 use super::gtid::{Gtid, GtidSet};
 use super::lookahead::Outcome;
@@ -24,8 +24,6 @@ use super::{BinlogPosition, MySql, client, status, view};
 use crate::capture::output::{Change, Origin, Output};
 use crate::capture::table::{Column, Table, TableName};
 use crate::capture::{Position, Remedy};
-
-const LOG_TARGET: &str = "milena_connect::database::mysql::stream";
 
 /// Table IDs change with each reopening of a table, so the cache is emptied at this size.
 const MAX_CACHED_TABLES: usize = 1024;
@@ -350,17 +348,13 @@ impl Reader<'_> {
         }
         if self.reported.insert(name.clone()) {
             let risk = "if it changed a captured table through a join, view, trigger or function, that change is missing";
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy = "use binlog_format=ROW", "statement_not_captured");
+            tracing::warn!(table = ?name.to_string(), risk, remedy = "use binlog_format=ROW", "statement_not_captured");
         }
     }
 
     /// The log has no columns for a truncated table. Its record needs them only to have the schema of the table's other records.
     async fn truncated(&mut self, name: &TableName) -> Result<Table> {
-        let described = match self.server.settings.modes.is_legacy() {
-            true => Described::new(self.server, name.clone(), Vec::new(), &[]),
-            false => catalog::describe(self.server, &mut self.connection, name.clone()).await,
-        };
-        match described {
+        match catalog::describe(self.server, &mut self.connection, name.clone()).await {
             Err(error) if error.kind() == ErrorKind::Data => Table::new::<BinlogPosition>(&self.server.settings, name.clone(), Vec::new()),
             described => Ok(described?.table),
         }

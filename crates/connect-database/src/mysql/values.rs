@@ -56,7 +56,6 @@ pub(super) enum SqlType {
 /// What becomes of dates that do not exist, and of years before 100.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Calendar {
-    pub(super) is_legacy: bool,
     pub(super) adjusts_years: bool,
 }
 
@@ -65,21 +64,20 @@ impl Calendar {
     pub(super) const CENTURIES: [(u16, u16); 2] = [(70, 2000), (100, 1900)];
 
     pub(super) fn new(settings: &Settings) -> Self {
-        let is_legacy = settings.modes.is_legacy();
-        Self { is_legacy, adjusts_years: !is_legacy && settings.config.flag("enable.time.adjuster") }
+        Self { adjusts_years: settings.config.flag("enable.time.adjuster") }
     }
 
     /// `None` for a date that does not exist, such as `0000-00-00`.
     fn midnight(self, year: u16, month: u8, day: u8) -> Option<i64> {
         let century = Self::CENTURIES.into_iter().find(|(limit, _)| self.adjusts_years && year < *limit).map_or(0, |(_, century)| century);
-        midnight((year + century).into(), month.into(), day.into()).filter(|_| year != 0 || self.is_legacy)
+        midnight((year + century).into(), month.into(), day.into()).filter(|_| year != 0)
     }
 
     /// As in Debezium, a required field gets its default or the start of 1970. A key does not depend on the default, which can change.
     fn replacement(self, column: &Column) -> Value {
         match &column.default {
             _ if column.in_key => column.mapping.zero(),
-            _ if self.is_legacy || !column.required => Value::Null,
+            _ if !column.required => Value::Null,
             default => default.clone().unwrap_or_else(|| column.mapping.zero()),
         }
     }
@@ -88,17 +86,14 @@ impl Calendar {
 impl SqlType {
     /// Fails for a character set that the stream could not decode.
     pub(super) fn mapping(&self, modes: Modes) -> Result<Mapping> {
-        let escaped =
-            |labels: &[String]| labels.iter().map(|it| if modes.is_legacy() { it.clone() } else { it.replace(',', "\\,") }).collect();
+        let escaped = |labels: &[String]| labels.iter().map(|it| it.replace(',', "\\,")).collect();
         Ok(match self {
-            Self::Point | Self::Geometry if modes.is_legacy() => Mapping::Geometry,
-            Self::Integer { bytes: 1, unsigned: false } if !modes.is_legacy() => Mapping::Int8,
+            Self::Integer { bytes: 1, unsigned: false } => Mapping::Int8,
             Self::Integer { bytes: 1, .. } | Self::Integer { bytes: 2, unsigned: false } => Mapping::Int16,
             Self::Integer { bytes: 2 | 3, .. } | Self::Integer { bytes: 4, unsigned: false } => Mapping::Int32,
-            Self::Integer { bytes: 8, unsigned: true } if modes.precise_unsigned && modes.is_legacy() => Mapping::Decimal(0),
             Self::Integer { bytes: 8, unsigned: true } if modes.precise_unsigned => Mapping::SizedDecimal(0, 20),
             Self::Integer { .. } => Mapping::Int64,
-            Self::Float { has_scale: true } if !modes.is_legacy() => Mapping::Float64,
+            Self::Float { has_scale: true } => Mapping::Float64,
             Self::Float { .. } => Mapping::Float32,
             Self::Double => Mapping::Float64,
             Self::Decimal { precision, scale } => modes.sized_decimal((*scale).into(), (*precision).into()),
@@ -171,8 +166,7 @@ pub(super) fn convert(column: &Column, calendar: Calendar, value: Sql) -> Result
 }
 
 fn uuid(bytes: &[u8]) -> Option<Value> {
-    let hex = format!("{:032x}", u128::from_be_bytes(bytes.try_into().ok()?));
-    Some([&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-").into())
+    Some(uuid::Uuid::from_slice(bytes).ok()?.to_string().into())
 }
 
 /// The server stores the SRID, followed by the little-endian well-known binary form.

@@ -10,8 +10,6 @@ use tokio::time::Instant;
 use super::client::{self, error};
 use super::{BinlogPosition, MySql, catalog, status};
 
-const LOG_TARGET: &str = "milena_connect::database::mysql::snapshot";
-
 pub(super) const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY";
 /// Writers queue behind a lock that waits, so it waits only briefly. Keys have at most 3072 bytes, which UTF-8 can triple.
 pub(super) const SESSION: &str = "SET SESSION lock_wait_timeout = 10, max_sort_length = 12288, sort_buffer_size = 4194304";
@@ -87,7 +85,7 @@ async fn begin_unlocked(server: &MySql, connection: &mut Conn) -> Result<BinlogP
         let end = status::end_of_log(connection).await?;
         let is_late = Instant::now() >= deadline;
         if end != position && is_late {
-            tracing::warn!(target: LOG_TARGET, file = ?position.file, from = position.pos, to = end.pos, "snapshot_overlaps_log");
+            tracing::warn!(file = ?position.file, from = position.pos, to = end.pos, "snapshot_overlaps_log");
         }
         if end == position || is_late {
             return Ok(position);

@@ -16,7 +16,6 @@ use milena_connect_api::Result;
 use milena_support::Backoff;
 use tokio::time::Instant;
 
-use super::LOG_TARGET;
 use super::server::{CursorKind, Open, Server};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -97,10 +96,10 @@ impl Age {
         let is_abandoned = limit.is_some_and(|limit| elapsed >= limit);
         if is_abandoned && !self.is_abandoned {
             let reason = "a transaction is open for longer than late.commit.wait.ms";
-            tracing::warn!(target: LOG_TARGET, transaction, reason, remedy = "raise or remove that option", "late_rows_possible");
+            tracing::warn!(transaction, reason, remedy = "raise or remove that option", "late_rows_possible");
         } else if !is_abandoned && elapsed >= REPORTED_AGE && !std::mem::replace(&mut self.is_reported, true) {
             let remedy = "end it, or set late.commit.wait.ms";
-            tracing::warn!(target: LOG_TARGET, transaction, seconds = elapsed.as_secs(), remedy, "source_waits_for_transaction");
+            tracing::warn!(transaction, seconds = elapsed.as_secs(), remedy, "source_waits_for_transaction");
         }
         self.is_abandoned = is_abandoned;
     }

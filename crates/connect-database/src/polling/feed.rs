@@ -9,8 +9,8 @@ use tokio::sync::mpsc::Sender;
 use super::batch::Batcher;
 use super::cursor::{self, Cursor, Ordering};
 use super::options::{INCREMENTING, Mode, Settings, TIMESTAMP};
+use super::selection;
 use super::server::{Cell, Collected, Column, ColumnType, Definition, Doubt, Generator, Server};
-use super::{LOG_TARGET, selection};
 use crate::capture::table::TableName;
 use crate::zone::Zone;
 
@@ -98,7 +98,7 @@ impl Feed {
         if let Some(table) = &self.table
             && let Some(Doubt { reason, remedy }) = server.hidden(table).await?
         {
-            tracing::warn!(target: LOG_TARGET, subject = self.subject, reason, remedy, "source_data_hidden");
+            tracing::warn!(subject = self.subject, reason, remedy, "source_data_hidden");
         }
         if self.settings.mode == Mode::Bulk {
             return Ok(Vec::new());
@@ -153,7 +153,7 @@ impl Feed {
         if self.origin.as_ref().is_some_and(|earlier| *earlier != origin) && self.cursor != Cursor::default() {
             let reason = "the database or the query is another one, or the table was recreated, truncated or rewritten";
             let remedy = "if its rows are other ones, reset the offset; rows up to the offset are not read";
-            tracing::warn!(target: LOG_TARGET, subject = self.subject, reason, remedy, "source_origin_changed");
+            tracing::warn!(subject = self.subject, reason, remedy, "source_origin_changed");
         }
         self.origin = Some(origin);
         Ok(())
@@ -175,7 +175,7 @@ impl Feed {
         let is_offset_ahead = self.cursor.id.is_some_and(|id| id > last);
         if is_offset_ahead && !self.is_offset_ahead {
             let remedy = "if its numbers have started again, reset the offset; rows up to the offset are not read";
-            tracing::warn!(target: LOG_TARGET, subject = self.subject, offset = self.cursor.id, last, remedy, "source_offset_ahead");
+            tracing::warn!(subject = self.subject, offset = self.cursor.id, last, remedy, "source_offset_ahead");
         }
         self.is_offset_ahead = is_offset_ahead;
         Ok((Some(last) > self.cursor.id).then_some(last))

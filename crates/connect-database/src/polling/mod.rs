@@ -27,7 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{OutputVersion, OwnedTask};
+use milena_connect_api::support::OwnedTask;
 use milena_connect_api::{
     Config, Connector, Error, Json, Key, Planner, Problem, Properties, Result, Source, SourceBatch, SourceConnector, SourceOffsets,
     TaskContext,
@@ -36,8 +36,6 @@ use tokio::sync::mpsc;
 
 use self::cursor::Cursor;
 use self::options::{Mode, Settings};
-
-const LOG_TARGET: &str = "milena_connect::database::source";
 
 pub(super) struct JdbcSource;
 
@@ -95,11 +93,6 @@ impl SourceConnector for JdbcSource {
 
     fn supports_exactly_once(&self, config: &Config) -> bool {
         Mode::of(config) != Mode::Bulk
-    }
-
-    /// No release with the first version had this connector.
-    fn output_version(&self, _: &Config, _: &SourceOffsets) -> OutputVersion {
-        OutputVersion::Second
     }
 
     fn check_offset(&self, _: &Config, _: &Json, offset: &Json) -> Result<()> {

@@ -56,8 +56,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("db.timezone", Kind::String, "UTC", "The time zone of the columns that have none."),
     Key::with_default("timestamp.granularity", GRANULARITIES, "connect_logical", "The type of timestamps."),
     Key::optional("numeric.mapping", NUMERIC_MAPPINGS, "Which of PostgreSQL's numeric columns become integers or doubles."),
-    // Not a choice, because stored connectors have Debezium's other values.
-    Key::with_default(DECIMALS, Kind::String, "precise", "precise, or string to send decimals as text."),
+    Key::with_default(DECIMALS, Kind::Choice(&["precise", "string"]), "precise", "precise, or string to send decimals as text."),
     Key::with_default("numeric.precision.mapping", Kind::Boolean, "false", "An older form of numeric.mapping=precision_only."),
     Key::with_default("quote.sql.identifiers", Kind::Choice(&["always", "never"]), "always", "never ignores the case of table lists."),
     Key::with_default("poll.interval.ms", Kind::POSITIVE, "5000", "The pause between polls."),

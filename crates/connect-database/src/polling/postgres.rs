@@ -11,7 +11,7 @@ use crate::capture::mapping::{Mapping, Unit};
 use crate::capture::table::TableName;
 use crate::postgres::client::error;
 use crate::postgres::session::Session;
-use crate::postgres::text::parse_scalar;
+use crate::postgres::text::parse_verbatim;
 
 const MODES: &str = "ISOLATION LEVEL READ COMMITTED READ ONLY";
 /// A paused task leaves its transaction idle. Older servers lack `transaction_timeout`.
@@ -179,7 +179,7 @@ impl Postgres {
             ColumnType::Plain(Type::Bytes) => Mapping::Bytes,
             ColumnType::Plain(_) => Mapping::String,
         };
-        match (parse_scalar(&mapping, text), kind) {
+        match (parse_verbatim(&mapping, text), kind) {
             (Ok(value), ColumnType::Plain(_)) => Cell::Value(value),
             (Ok(Value::Int64(micros)), _) => Cell::Micros(micros),
             _ => Cell::Unreadable("the value is out of range"),

@@ -12,7 +12,7 @@ use super::barrier::Barrier;
 use super::feed::Feed;
 use super::options::{self, Mode, Settings};
 use super::server::{self, CursorKind, Doubt, Server};
-use super::{LOG_TARGET, batch, selection};
+use super::{batch, selection};
 
 /// A query may take any time, so only another connection shows whether the server still responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
@@ -27,11 +27,7 @@ pub(super) async fn run(settings: Arc<Settings>, offsets: SourceOffsets, batches
     let interval = settings.config.millis("poll.interval.ms")?;
     let kind = if settings.mode.has_timestamp() { CursorKind::Clock } else { CursorKind::Counter };
     for option in options::unused(&settings.config) {
-        tracing::warn!(target: LOG_TARGET, option, reason = "the mode does not use it", "connector_option_ignored");
-    }
-    if !["precise", "string"].iter().any(|mode| settings.config.is(options::DECIMALS, mode)) {
-        let reason = "its value is neither precise nor string, so decimals stay precise; numeric.mapping can send doubles";
-        tracing::warn!(target: LOG_TARGET, option = options::DECIMALS, reason, "connector_option_ignored");
+        tracing::warn!(option, reason = "the mode does not use it", "connector_option_ignored");
     }
     if settings.mode != Mode::Bulk {
         server.blind_spots(kind).await?.into_iter().for_each(|doubt| report(None, doubt));
@@ -128,5 +124,5 @@ async fn poll(
 }
 
 pub(super) fn report(subject: Option<&str>, Doubt { reason, remedy }: Doubt) {
-    tracing::warn!(target: LOG_TARGET, subject, reason, remedy, "late_rows_possible");
+    tracing::warn!(subject, reason, remedy, "late_rows_possible");
 }

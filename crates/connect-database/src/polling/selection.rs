@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_connect_api::{Config, Error, ErrorKind, Planner, Properties, Result};
 
 use super::options::Settings;
-use super::{LOG_TARGET, server};
+use super::server;
 use crate::capture::table::TableName;
 use crate::sink::sql::Dialect;
 
@@ -20,14 +20,14 @@ pub(super) async fn watch(settings: &Settings, planner: &Planner) -> Result<()> 
         match list(settings).await {
             Ok(tables) if planned.as_ref() != Some(&tables) => {
                 for name in missing(settings, &tables) {
-                    tracing::warn!(target: LOG_TARGET, table = name, remedy = "check its case, and table.types", "table_not_found");
+                    tracing::warn!(table = name, remedy = "check its case, and table.types", "table_not_found");
                 }
                 planner.set_tasks(divide(&tables, planner.max_tasks())?);
                 planned = Some(tables);
             }
             Ok(_) => {}
             Err(error) if planned.is_some() && error.kind() == ErrorKind::Retriable => {
-                tracing::warn!(target: LOG_TARGET, error = ?settings.config.redact(&error.to_string()), "table_listing_failed");
+                tracing::warn!(error = ?settings.config.redact(&error.to_string()), "table_listing_failed");
             }
             Err(error) => return Err(error),
         }

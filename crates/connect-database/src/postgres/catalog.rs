@@ -15,8 +15,6 @@ use crate::capture::settings::Settings;
 use crate::capture::table::TableName;
 use crate::endpoint::Endpoint;
 
-const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
-
 /// How long a decoded transaction may take to become visible, as it does while it waits for a synchronous standby.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -81,7 +79,7 @@ impl Catalog {
         let lookup = self.look_up(relation, index, key).await?;
         if !matches!(lookup, Lookup::Value(_)) && !self.settings.repairs {
             let table = &relation.table;
-            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), column = ?table.columns[index].name, "toast_value_unavailable");
+            tracing::warn!(table = ?table.name.to_string(), column = ?table.columns[index].name, "toast_value_unavailable");
         }
         Ok(lookup)
     }

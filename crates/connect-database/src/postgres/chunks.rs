@@ -1,11 +1,12 @@
 //! Reads the chunks of incremental snapshots, and runs the heartbeat query.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use milena_connect_api::{Error, ErrorKind, Result, Value};
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::error::SqlState;
 
@@ -63,7 +64,7 @@ impl Recent {
     }
 
     fn ids(&self) -> MutexGuard<'_, VecDeque<u32>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

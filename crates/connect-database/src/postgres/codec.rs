@@ -4,7 +4,7 @@ use milena_connect_api::support::Alteration;
 use milena_connect_api::{Decimal, Error, Result, Value};
 
 use super::shapes::Shape;
-use super::text::{full_interval, parse_scalar, split_array, utc_time};
+use super::text::{full_interval, parse_verbatim, split_array, utc_time};
 use crate::capture::mapping::{Mapping, Modes, Unit, names};
 use crate::capture::settings::Settings;
 
@@ -54,8 +54,8 @@ pub(super) struct Codec {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Syntax {
-    /// As `parse_scalar` reads it.
-    Legacy,
+    /// The value as PostgreSQL prints it.
+    Verbatim,
     Debezium,
     /// With the scale of the currency.
     Money(i32),
@@ -68,8 +68,7 @@ impl Types {
     pub(super) fn new(settings: &Settings, currency_scale: i32) -> Result<Self> {
         let (config, modes) = (&settings.config, settings.modes);
         let hstore = if config.is("hstore.handling.mode", "map") { Shape::HstoreMap } else { Shape::HstoreJson };
-        let (money_scale, currency_scale) =
-            if modes.is_legacy() { (2, 2) } else { (config.number("money.fraction.digits")?, currency_scale) };
+        let money_scale = config.number("money.fraction.digits")?;
         Ok(Self {
             modes,
             hstore,
@@ -89,7 +88,7 @@ impl From<Mapping> for Codec {
             has_default: true,
             keeps_form: false,
             has_arrays: true,
-            syntax: Syntax::Legacy,
+            syntax: Syntax::Verbatim,
             scale: None,
             is_numeric: false,
             is_varbit: false,
@@ -119,14 +118,13 @@ impl Codec {
             "numeric" => size.map_or_else(|| modes.decimal(None), |(precision, scale)| modes.sized_decimal(scale, precision)),
             "money" => modes.decimal(Some(types.money_scale)),
             "bytea" => Mapping::Bytes,
-            "varbit" | "tsvector" if modes.is_legacy() => Mapping::String,
             "bit" | "varbit" if modifier == 1 => Mapping::Boolean,
             "bit" | "varbit" if modifier > 1 => Mapping::Bits(modifier),
             "varbit" => Mapping::Bits(i32::MAX),
             "date" => modes.date(),
             "time" => modes.time(digits),
             "timestamp" => modes.timestamp(digits),
-            "timestamptz" => Mapping::ZonedTimestamp(if modes.is_legacy() { 6 } else { digits }),
+            "timestamptz" => Mapping::ZonedTimestamp(digits),
             "timetz" => Mapping::Named(names::ZONED_TIME),
             "interval" if modes.intervals_as_strings => Mapping::Named(names::INTERVAL),
             "interval" => Mapping::MicroDuration,
@@ -150,7 +148,7 @@ impl Codec {
             has_arrays: !WITHOUT_ARRAYS.contains(&name),
             syntax: match name {
                 "money" => Syntax::Money(types.currency_scale),
-                _ if keeps_form || modes.is_legacy() => Syntax::Legacy,
+                _ if keeps_form => Syntax::Verbatim,
                 _ => Syntax::Debezium,
             },
             scale: if name == "money" { Some(types.money_scale) } else { scale },
@@ -164,7 +162,6 @@ impl Codec {
     pub(super) fn of_extension(name: &str, types: Types) -> Self {
         let printed = |mapping: Mapping| Self { has_default: false, ..mapping.into() };
         match name {
-            _ if types.modes.is_legacy() => Mapping::String.into(),
             "citext" | "isbn" | "sparsevec" => printed(Mapping::String),
             "ltree" => printed(Mapping::Named("io.debezium.data.Ltree")),
             "hstore" => types.hstore.into(),
@@ -178,11 +175,7 @@ impl Codec {
 
     pub(super) fn into_array(self, types: Types) -> Self {
         let array = Self { mapping: Mapping::Array(Box::new(self.mapping)), has_default: false, length: None, ..self };
-        if self.has_arrays { array } else { Self::of_extension("", types).or_legacy(array, types) }
-    }
-
-    pub(super) fn or_legacy(self, legacy: Self, types: Types) -> Self {
-        if types.modes.is_legacy() { legacy } else { self }
+        if self.has_arrays { array } else { Self::of_extension("", types) }
     }
 
     /// Whether Debezium leaves such a column out by default.
@@ -229,7 +222,6 @@ impl Codec {
 
     fn of_figure(name: &str, types: Types) -> Self {
         let shape = match name {
-            _ if types.modes.is_legacy() => return Mapping::String.into(),
             "point" => Shape::Point,
             "line" => Shape::Line,
             "circle" => Shape::Circle,
@@ -264,7 +256,7 @@ impl Codec {
 
     fn scalar(&self, mapping: &Mapping, text: &str) -> Result<Value> {
         match self.syntax {
-            Syntax::Legacy => parse_scalar(mapping, text),
+            Syntax::Verbatim => parse_verbatim(mapping, text),
             Syntax::Debezium => parse_as_debezium(mapping, text),
             Syntax::Shape(shape) => shape.parse(text).ok_or_else(|| mapping.mismatch()),
             Syntax::Unknown => Ok(Value::Bytes(text.as_bytes().to_vec().into())),
@@ -283,7 +275,7 @@ pub(crate) fn numeric_digits(modifier: i32) -> Option<(i32, i32)> {
     (modifier >= 4).then(|| ((modifier - 4) >> 16, (((modifier - 4) & 0x7ff) ^ 0x400) - 0x400))
 }
 
-/// The values that differ from the legacy format's.
+/// The values that differ from PostgreSQL's own.
 fn parse_as_debezium(mapping: &Mapping, text: &str) -> Result<Value> {
     let side = || usize::from(!text.starts_with('-'));
     Ok(match mapping {
@@ -293,11 +285,11 @@ fn parse_as_debezium(mapping: &Mapping, text: &str) -> Result<Value> {
         Mapping::DecimalText if text == "NaN" => "NAN".into(),
         Mapping::DecimalText if text.ends_with("Infinity") => ["NEGATIVE_INFINITY", "POSITIVE_INFINITY"][side()].into(),
         Mapping::Timestamp(Unit::Micros) if text.ends_with("infinity") => [i64::MIN, i64::MAX][side()].into(),
-        Mapping::Bits(_) => match parse_scalar(mapping, text)? {
+        Mapping::Bits(_) => match parse_verbatim(mapping, text)? {
             Value::Bytes(bytes) => bytes.slice(..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)).into(),
             other => other,
         },
-        _ => parse_scalar(mapping, text)?,
+        _ => parse_verbatim(mapping, text)?,
     })
 }
 

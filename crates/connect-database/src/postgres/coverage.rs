@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_connect_api::{Error, Result};
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -21,8 +22,6 @@ use crate::capture::copies::Uncovered;
 use crate::capture::selection::TableColumns;
 use crate::capture::settings::Settings;
 use crate::capture::table::TableName;
-
-const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// With a large catalog, the pause is this many times as long as a reading.
@@ -198,13 +197,13 @@ impl Coverage {
         if !current.omitted.is_empty() && current.omitted != earlier.omitted {
             let remedy = "add them to the publication's parameter publish, and copy the tables again with a signal that sets truncate; or \
                 add them to skipped.operations";
-            tracing::warn!(target: LOG_TARGET, operations = current.omitted, publication, remedy, "operations_not_published");
+            tracing::warn!(operations = current.omitted, publication, remedy, "operations_not_published");
         }
         for table in current.newly_unpublished(&earlier) {
             let remedy = "add it to the publication, or restart the task if that is filtered, and then copy the table with a signal, \
                 which must set truncate if it was captured before; a partitioned table needs publish_via_partition_root = true";
             let remedy = if self.adds_tables { "the task keeps trying, and its status has the cause" } else { remedy };
-            tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), publication, remedy, "table_not_published");
+            tracing::warn!(table = ?table.to_string(), publication, remedy, "table_not_published");
         }
         let progress = Progress { streamed: self.streamed.load(Ordering::Relaxed), log_end };
         let findings = current.follow(&earlier, progress);
@@ -291,11 +290,11 @@ impl Coverage {
     }
 
     fn logged(&self) -> MutexGuard<'_, LoggedNames> {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.logged)
     }
 
     fn latest(&self) -> MutexGuard<'_, Option<Reading>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.latest)
     }
 }
 

@@ -4,7 +4,6 @@
 
 use milena_connect_api::{Key, Kind, Result};
 
-use super::CATALOG_LOG_TARGET;
 use super::catalog::{Catalog, quote_table};
 use super::client::{error, quote};
 use super::new_tables::BRIEFLY;
@@ -60,8 +59,8 @@ impl Catalog {
             let statement = format!("{BRIEFLY}; ALTER PUBLICATION {} DROP TABLE ONLY {}", quote(publication)?, quote_table(&table)?);
             // While DDL holds the table, its updates wait too. The next reading of the catalog tries again.
             match self.client.batch_execute(&statement).await.map_err(error) {
-                Ok(()) => tracing::info!(target: CATALOG_LOG_TARGET, table = ?table.to_string(), publication, "table_unpublished"),
-                Err(error) => tracing::warn!(target: CATALOG_LOG_TARGET, table = ?table.to_string(), %error, "table_not_unpublished"),
+                Ok(()) => tracing::info!(table = ?table.to_string(), publication, "table_unpublished"),
+                Err(error) => tracing::warn!(table = ?table.to_string(), %error, "table_not_unpublished"),
             }
         }
         Ok(())

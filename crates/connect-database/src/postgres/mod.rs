@@ -52,9 +52,6 @@ use super::capture::table::TableName;
 use super::capture::{Database, Durable, Gap, Position, Remedy};
 use super::endpoint::{Endpoint, Identity, TlsMode};
 
-const CATALOG_LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
-const LOG_TARGET: &str = "milena_connect::database::postgres";
-
 /// The first version whose `pgoutput` sends logical messages.
 const MESSAGES_VERSION: i32 = 140_000;
 
@@ -105,7 +102,6 @@ impl Position for WalPosition {
         ("origin", Type::String),
         ("origin_lsn", Type::Int64),
     ];
-    const LEGACY_SOURCE_FIELDS: usize = 5;
     const REQUIRED_SOURCE_FIELDS: &[&str] = &["schema", "table"];
     const LEGACY_MEMBER: &str = "system";
     const KNOWS_WRITE_ORDER: bool = true;
@@ -206,7 +202,7 @@ impl Database for Postgres {
 
     async fn stream(&mut self, output: &mut Output<WalPosition>, until: Option<&WalPosition>) -> Result<()> {
         let (settings, lsn) = (&self.settings, output.position.lsn);
-        let with_messages = self.catalog.version >= MESSAGES_VERSION && !self.settings.modes.is_legacy();
+        let with_messages = self.catalog.version >= MESSAGES_VERSION;
         self.catalog.wait_for_slot().await?;
         let replication = Replication::connect(&self.endpoint).await?;
         let mut messages = replication.start(settings, lsn, with_messages, self.durable.clone(), self.catalog.client.closed()).await?;
@@ -250,7 +246,7 @@ impl Postgres {
         let trusts_slot = ["trust_slot", "trust_greater_lsn"].iter().any(|strategy| config.is("offset.mismatch.strategy", strategy));
         match slot {
             Slot::Confirmed(confirmed) if confirmed > position.lsn && trusts_slot => {
-                tracing::warn!(target: LOG_TARGET, offset = lsn, slot = format_lsn(confirmed), "offset_moved_to_slot");
+                tracing::warn!(offset = lsn, slot = format_lsn(confirmed), "offset_moved_to_slot");
                 *position = self.position(confirmed);
             }
             Slot::Confirmed(confirmed) if position.is_upper_bound => position.lsn = position.lsn.min(confirmed),
@@ -269,7 +265,7 @@ impl Postgres {
         self.published = catalog.ensure_publication(is_first_start).await?;
         for table in self.published.iter().filter(|table| !is_first_start && !self.settings.is_signal_table(table)) {
             let remedy = Remedy::Copy.text();
-            tracing::warn!(target: CATALOG_LOG_TARGET, table = ?table.to_string(), remedy, "table_published_without_snapshot");
+            tracing::warn!(table = ?table.to_string(), remedy, "table_published_without_snapshot");
             self.settings.copies().on_published(table, false);
         }
         self.coverage.adds_tables = catalog.follows_tables().await?;

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use milena_connect_api::{Error, Result};
 
-use super::CATALOG_LOG_TARGET;
 use super::catalog::{Catalog, quote_table};
 use super::client::{error, quote};
 use super::publication::PUBLISHABLE_TABLES;
@@ -75,7 +74,7 @@ impl Catalog {
             return Err(Error::failed("give it a primary key, or set repair.enabled=true"));
         }
         self.client.batch_execute(&statements).await.map_err(error)?;
-        tracing::info!(target: CATALOG_LOG_TARGET, table = ?table.to_string(), identity = "FULL", "replica_identity_set");
+        tracing::info!(table = ?table.to_string(), identity = "FULL", "replica_identity_set");
         Ok(())
     }
 }

@@ -9,8 +9,6 @@ use crate::capture::Gap;
 use crate::capture::settings::whole_name;
 use crate::capture::table::TableName;
 
-const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
-
 const PUBLICATION: &str = "SELECT to_jsonb(p) ->> 'pubviaroot' IS NOT DISTINCT FROM 'true' FROM pg_publication p WHERE pubname = $1";
 /// Whether the publication `$1` would let the table `c` and all its partitions be updated. Each needs a replica identity, which from
 /// version 18 must not include a generated column that the publication lacks.
@@ -71,7 +69,7 @@ impl Catalog {
         let follows = self.follows_tables().await? || existing.is_none() && config.is(option, "following");
         let filtered = follows || config.is(option, "filtered");
         let chooses_root = config.get(VIA_ROOT).is_none() && self.needs_parents(existing, filtered).await?;
-        let via_root = (config.flag(VIA_ROOT) || chooses_root) && !self.settings.modes.is_legacy();
+        let via_root = config.flag(VIA_ROOT) || chooses_root;
         if existing == Some(false) && chooses_root {
             let statement = format!("ALTER PUBLICATION {} SET (publish_via_partition_root = true)", quote(name)?);
             self.client.batch_execute(&statement).await.map_err(|failure| error(failure).context(&statement))?;
@@ -96,7 +94,7 @@ impl Catalog {
         let mut statement = if config.is(option, "no_tables") {
             format!("CREATE PUBLICATION {quoted}{with}")
         } else {
-            let with_parents = existing.unwrap_or(via_root) && !self.settings.modes.is_legacy();
+            let with_parents = existing.unwrap_or(via_root);
             added = self.missing_tables(filtered, with_parents, is_first_start).await?;
             let listed = added.iter().map(|table| Ok(format!("ONLY {}", quote_table(table)?))).collect::<Result<Vec<_>>>()?;
             match (existing, listed.join(", ")) {
@@ -158,7 +156,7 @@ impl Catalog {
     /// Applies `replica.identity.autoset.values`. It locks only the tables whose identity differs.
     pub(super) async fn set_identities(&self) -> Result<()> {
         let wanted = identities(&self.settings.config)?;
-        if wanted.is_empty() || self.settings.modes.is_legacy() {
+        if wanted.is_empty() {
             return Ok(());
         }
         for row in self.client.query(IDENTITIES, &[]).await.map_err(error)? {
@@ -171,7 +169,7 @@ impl Catalog {
                 (Some((_, identity)), None) if row.get::<_, Option<&str>>(2) != Some(identity) => {
                     let statement = format!("ALTER TABLE {} REPLICA IDENTITY {identity}", quote_table(&table)?);
                     self.client.batch_execute(&statement).await.map_err(|failure| error(failure).context(&statement))?;
-                    tracing::info!(target: LOG_TARGET, table = ?table.to_string(), ?identity, "replica_identity_set");
+                    tracing::info!(table = ?table.to_string(), ?identity, "replica_identity_set");
                 }
                 _ => {}
             }
@@ -194,7 +192,7 @@ impl Catalog {
                 // A table that someone has created since must not stop the capture of the others.
                 (false, false) if !is_first_start => {
                     let remedy = "give it a primary key, restart the task, and copy it with a signal; or exclude it";
-                    tracing::warn!(target: LOG_TARGET, table = ?table.to_string(), publication = name, remedy, "table_not_published");
+                    tracing::warn!(table = ?table.to_string(), publication = name, remedy, "table_not_published");
                 }
                 (false, false) => {
                     let exclusion = if filtered { "the table lists" } else { "publication.autocreate.mode=filtered" };

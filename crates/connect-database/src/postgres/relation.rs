@@ -18,8 +18,6 @@ use crate::capture::mapping::{Mapping, names};
 use crate::capture::signal::Ordering;
 use crate::capture::table::{Column, Table, TableName};
 
-const LOG_TARGET: &str = "milena_connect::database::postgres::catalog";
-
 /// Bounds the nesting of domains and arrays.
 const MAX_TYPE_DEPTH: usize = 16;
 
@@ -109,7 +107,7 @@ impl Catalog {
 
     /// Describes a table with the given columns. Without `flags_are_key`, the identifying columns come from the catalog.
     pub(super) async fn relation(&self, definition: &Definition, logged: &[ColumnInfo], flags_are_key: bool) -> Result<Relation> {
-        let (Definition { oid, name, .. }, legacy) = (definition, self.settings.modes.is_legacy());
+        let Definition { oid, name, .. } = definition;
         let (mut identity, mut key) = definition.keys(logged, flags_are_key);
         // Any other unique index can be partial, have nulls, or be missing from the log. So can a deferrable key.
         if self.settings.repairs {
@@ -130,9 +128,7 @@ impl Catalog {
             (column.mapping, column.length) = (codec.mapping.clone(), codec.length);
             column.keeps_form = codec.keeps_form;
             column.is_jsonb = self.settings.repairs && [BuiltIn::JSONB.oid(), BuiltIn::JSONB_ARRAY.oid()].contains(&info.type_id);
-            if let Some(attribute) =
-                definition.attributes.iter().find(|it| definition.position(it, logged) == Some(index)).filter(|_| !legacy)
-            {
+            if let Some(attribute) = definition.attributes.iter().find(|it| definition.position(it, logged) == Some(index)) {
                 // A copy that was created from the source's schema computes them itself, and refuses their values.
                 column.in_value &= !(attribute.is_generated && self.is_managed());
                 column.required = attribute.required;
@@ -142,7 +138,7 @@ impl Catalog {
             let is_dispensable = !column.in_key && !column.is_in_record_key() && !key.contains(&index);
             if codec.is_unknown() && column.in_value && is_dispensable && !self.settings.config.flag("include.unknown.datatypes") {
                 let option = "include.unknown.datatypes";
-                tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), column = ?column.name, option, "column_omitted");
+                tracing::warn!(table = ?name.to_string(), column = ?column.name, option, "column_omitted");
                 column.in_value = false;
             }
             columns.push(column);
@@ -150,13 +146,13 @@ impl Catalog {
         }
         let table = Table::with_key::<WalPosition>(&self.settings, name.clone(), columns, key)?;
         if !table.has_record_key() && !self.settings.repairs {
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), "table_has_no_key");
+            tracing::warn!(table = ?name.to_string(), "table_has_no_key");
         }
         if definition.is_key_deferrable && table.has_record_key() && self.settings.key_patterns(name).is_empty() {
             let risk = "if a statement gives a row the key that another row then gives up, a copy by key loses that row";
             let remedy = "name columns that are always unique in message.key.columns, or make the key NOT DEFERRABLE; then copy the \
                 table again with a signal that sets truncate";
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy, "table_key_deferrable");
+            tracing::warn!(table = ?name.to_string(), risk, remedy, "table_key_deferrable");
         }
         Ok(Relation { table: Arc::new(table), codecs, identity, oid: *oid })
     }
@@ -168,7 +164,7 @@ impl Catalog {
             let risk = "an update of this column is sent under its new key only, so a copy by key keeps the old row";
             let remedy = "set REPLICA IDENTITY FULL, or an identity with all columns of the record key; if the column has been \
                 updated, then copy the table again with a signal that sets truncate";
-            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), column = ?column.name, risk, remedy, "table_key_not_logged");
+            tracing::warn!(table = ?table.name.to_string(), column = ?column.name, risk, remedy, "table_key_not_logged");
         }
     }
 
@@ -181,7 +177,7 @@ impl Catalog {
                 && table.columns.iter().all(|logged| logged.name != *column)
             {
                 let remedy = "exclude the column, or compute it in the copy; PostgreSQL 18 can publish it";
-                tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), ?column, remedy, "generated_column_not_logged");
+                tracing::warn!(table = ?name.to_string(), ?column, remedy, "generated_column_not_logged");
             }
         }
         if flags_are_key || self.settings.repairs || !table.has_record_key() || !self.settings.key_patterns(name).is_empty() {
@@ -190,7 +186,7 @@ impl Catalog {
         if self.client.query_opt(IS_KEY_NEWER, &[&definition.oid, &transaction]).await.map_err(error)?.is_some_and(|row| row.get(0)) {
             let risk = "the log has no key for this table, and its present one may not have been unique, so a copy by key can lose rows";
             let remedy = "copy it again with a signal that sets truncate";
-            tracing::warn!(target: LOG_TARGET, table = ?name.to_string(), risk, remedy, "table_key_newer_than_change");
+            tracing::warn!(table = ?name.to_string(), risk, remedy, "table_key_newer_than_change");
         }
         Ok(())
     }
@@ -219,7 +215,7 @@ impl Catalog {
         }
         codec.has_default &= !is_domain;
         Ok(match is_array {
-            true if item_is_domain => Codec::of_extension("", self.types).or_legacy(codec.into_array(self.types), self.types),
+            true if item_is_domain => Codec::of_extension("", self.types),
             true => codec.into_array(self.types),
             false => codec,
         })

@@ -73,9 +73,7 @@ impl Replication {
         let publication = client::quote(config.string("publication.name")?)?;
         let mut options = vec![("proto_version", "1"), ("publication_names", publication.as_str())];
         options.extend(wanted.then_some(("messages", "true")));
-        if !settings.modes.is_legacy() {
-            options.extend(stream_parameters(config)?);
-        }
+        options.extend(stream_parameters(config)?);
         self.0.start(&build_start_replication_sql(config.string("slot.name")?, lsn, &options).map_err(Error::failed)?).await?;
         let (interval, (sender, queue)) = (config.millis("status.update.interval.ms")?, mpsc::channel(QUEUED_MESSAGES));
         let pump = Pump { connection: self.0, durable, interval, sender_timeout: Duration::from_millis(sender_timeout) };

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use milena_connect_api::{Schema, Struct, Type, Value};
 
-use super::text::{hex, quoted};
+use super::text::quoted;
 use crate::capture::mapping::{self, EXTENDED_GEOMETRY, Mapping, names};
 
 const LINE_STRING: u32 = 2;
@@ -117,7 +117,7 @@ fn figure(kind: u32, coordinates: &[f64], extensions: &[(&str, &str)]) -> Option
 
 /// The bytes, and their SRID or 0.
 fn extended_wkb(text: &str) -> Option<(Vec<u8>, i32)> {
-    let wkb = hex(text)?;
+    let wkb = hex::decode(text).ok()?;
     let read = if *wkb.first()? == 1 { u32::from_le_bytes } else { u32::from_be_bytes };
     let word = |start: usize| Some(read(*wkb.get(start..)?.first_chunk()?));
     let srid = if word(1)? & HAS_SRID == 0 { 0 } else { word(5)?.cast_signed() };

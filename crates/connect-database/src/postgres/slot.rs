@@ -13,8 +13,6 @@ use super::{endpoint, parse_lsn};
 use crate::capture::Gap;
 use crate::capture::settings::Settings;
 
-const LOG_TARGET: &str = "milena_connect::database::postgres::slot";
-
 /// How long the server gets to notice that the slot's previous connection has closed.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const WATCH_INTERVAL: Duration = Duration::from_secs(10);
@@ -80,14 +78,14 @@ impl Catalog {
         let slot = quote(self.settings.config.string("slot.name")?)?;
         let options = if self.wants_failover()? { "(SNAPSHOT 'nothing', FAILOVER true)" } else { "NOEXPORT_SNAPSHOT" };
         replication.query(&format!("CREATE_REPLICATION_SLOT {slot} LOGICAL pgoutput {options}")).await?;
-        tracing::info!(target: LOG_TARGET, slot, "replication_slot_created");
+        tracing::info!(slot, "replication_slot_created");
         Ok(())
     }
 
     pub(super) async fn drop_slot(&self) -> Result<()> {
         let slot = self.settings.config.string("slot.name")?;
         self.client.execute("SELECT pg_drop_replication_slot($1)", &[&slot]).await.map_err(error)?;
-        tracing::warn!(target: LOG_TARGET, slot, "invalidated_slot_dropped");
+        tracing::warn!(slot, "invalidated_slot_dropped");
         Ok(())
     }
 
@@ -103,11 +101,6 @@ impl Catalog {
 
     pub(super) fn wants_failover(&self) -> Result<bool> {
         match self.settings.config.flag("slot.failover") {
-            // The first release ignored the option.
-            true if self.version < FAILOVER_VERSION && self.settings.modes.is_legacy() => {
-                tracing::warn!(target: LOG_TARGET, option = "slot.failover", "failover_slot_unsupported");
-                Ok(false)
-            }
             true if self.version < FAILOVER_VERSION => Err(Error::config("slot.failover needs PostgreSQL 17 or later; remove the option")),
             wanted => Ok(wanted),
         }
@@ -119,7 +112,7 @@ pub(super) async fn watch(settings: &Settings) {
     let mut warn_at = Instant::now();
     loop {
         if let Err(error) = watch_connected(settings, &mut warn_at).await {
-            tracing::debug!(target: LOG_TARGET, error = ?settings.config.redact(&error.to_string()), "replication_slot_unreadable");
+            tracing::debug!(error = ?settings.config.redact(&error.to_string()), "replication_slot_unreadable");
         }
     }
 }
@@ -138,7 +131,7 @@ async fn watch_connected(settings: &Settings, warn_at: &mut Instant) -> Result<(
         metrics.lag_bytes.set(size(1).unwrap_or(0));
         if (retained_bytes >= limit || bytes_until_invalid.is_some_and(|left| left < retained_bytes)) && Instant::now() >= *warn_at {
             *warn_at = Instant::now() + WARNING_INTERVAL;
-            tracing::warn!(target: LOG_TARGET, slot, retained_bytes, bytes_until_invalid, "replication_slot_growing");
+            tracing::warn!(slot, retained_bytes, bytes_until_invalid, "replication_slot_growing");
         }
         sleep(WATCH_INTERVAL).await;
     }

@@ -18,8 +18,6 @@ use crate::capture::settings::Settings;
 use crate::capture::table::{Row, Table, TableName};
 use crate::endpoint::Endpoint;
 
-const LOG_TARGET: &str = "milena_connect::database::postgres::snapshot";
-
 /// Row filters and column lists exist since PostgreSQL 15.
 const TABLES: &str = "SELECT schemaname::text, tablename::text, c.oid, c.relkind = 'p', to_jsonb(p) ->> 'rowfilter', \
     to_jsonb(p) ->> 'attnames' FROM pg_publication_tables p JOIN pg_namespace n ON n.nspname = schemaname \
@@ -116,7 +114,7 @@ impl Catalog {
 impl Published {
     pub(super) async fn relation(&self, catalog: &Catalog, definition: &Definition) -> Result<Relation> {
         // A repaired copy must not have a column that the log does not keep current.
-        let with_generated = !catalog.settings.modes.is_legacy() && !catalog.settings.repairs;
+        let with_generated = !catalog.settings.repairs;
         catalog.relation(definition, &definition.columns(self.columns.as_deref(), with_generated), false).await
     }
 }
@@ -148,7 +146,7 @@ async fn lock_tables(catalog: &Catalog) -> Result<Vec<(Published, Relation)>> {
         return Err(Error::retriable(format_args!("the table {} was altered as the snapshot began", row.get::<_, &str>(0))));
     }
     if oids.is_empty() {
-        tracing::warn!(target: LOG_TARGET, "no_table_captured");
+        tracing::warn!("no_table_captured");
     }
     tables.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
     Ok(tables)

@@ -65,15 +65,23 @@ async fn a_stored_configuration_is_refused_unless_the_first_release_ran_it() {
 }
 
 #[test]
-fn offsets_of_the_first_release_keep_its_format() {
+fn offsets_of_the_first_release_keep_their_position() {
     let snapshot = r#"{"table":{"namespace":"public","table":"t"},"columns":["id integer"],"key":[7]}"#;
     let stored = json!({ "lsn": 5, "changes": 2, "system": "71", "snapshot": snapshot });
     let (position, format, rewritten) = read_offset::<WalPosition>(&stored);
-    assert_eq!((position.lsn, position.changes, format), (5, 2, Format::Legacy));
+    assert_eq!((position.lsn, position.changes, format), (5, 2, Format::Debezium));
     assert!(rewritten["snapshot"].as_str().unwrap().contains(r#""key":[7]"#));
-    assert_eq!(read_offset::<WalPosition>(&rewritten).1, Format::Legacy);
-    // An operator's offset.
-    assert_eq!(read_offset::<WalPosition>(&json!({ "lsn": 5 })).1, Format::Debezium);
+    let passes = |format, offset| {
+        let config = milena_connect_api::Config::new(milena_connect_api::support::properties(&[("record.format", format)]), &[]);
+        crate::migration::check_format::<WalPosition>(&config, offset).is_ok()
+    };
+    let marked = json!({ "lsn": 5, "changes": 2, "system": "71", "format": "legacy" });
+    assert_eq!(read_offset::<WalPosition>(&marked).0, position);
+    for legacy in [&stored, &marked] {
+        assert!(!passes("auto", legacy) && passes("debezium", legacy));
+    }
+    let of_operator = json!({ "lsn": 5 });
+    assert!(passes("auto", &rewritten) && passes("auto", &of_operator));
 }
 
 #[test]

@@ -7,13 +7,17 @@ use crate::capture::mapping::{INFINITE_TIMESTAMPS, MICROS_PER_DAY, Mapping, Unit
 /// Debezium's length of a month in an interval: a twelfth of 365.25 days.
 const MICROS_PER_MONTH: i64 = MICROS_PER_DAY * 36525 / 1200;
 
-pub(crate) fn parse_scalar(mapping: &Mapping, text: &str) -> Result<Value> {
+pub(crate) fn parse_verbatim(mapping: &Mapping, text: &str) -> Result<Value> {
     let micros = match mapping {
         Mapping::Boolean => return Ok(Value::Boolean(matches!(text, "t" | "1"))),
         Mapping::Named(names::ZONED_TIME) => return Ok(zoned_time(text).into()),
         Mapping::String | Mapping::Named(_) | Mapping::Labels(..) => return Ok(text.into()),
         Mapping::Bytes => {
-            return text.strip_prefix("\\x").and_then(hex).map(|bytes| Value::Bytes(bytes.into())).ok_or_else(|| mapping.mismatch());
+            return text
+                .strip_prefix("\\x")
+                .and_then(|digits| hex::decode(digits).ok())
+                .map(|bytes| Value::Bytes(bytes.into()))
+                .ok_or_else(|| mapping.mismatch());
         }
         Mapping::Bits(_) => {
             let bytes = text.as_bytes().rchunks(8).map(|bits| bits.iter().fold(0u8, |byte, bit| (byte << 1) | (bit & 1)));
@@ -116,11 +120,6 @@ fn interval(text: &str) -> Option<i64> {
         };
         sum.checked_add(number.parse::<i64>().ok()?.checked_mul(unit)?)
     })
-}
-
-pub(super) fn hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    text.as_bytes().chunks(2).map(|pair| Some((digit(pair[0])? << 4) | digit(*pair.get(1)?)?)).collect()
 }
 
 /// The items of `{a,"b c",NULL}`. A prefix with the bounds, as in `[0:2]={…}`, is dropped.

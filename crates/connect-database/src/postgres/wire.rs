@@ -18,7 +18,6 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_postgres::fallible_iterator::FallibleIterator;
 
-use super::LOG_TARGET;
 use crate::capture::Gap;
 use crate::endpoint::{Endpoint, TlsMode};
 use crate::transport::{self, error};
@@ -210,7 +209,7 @@ fn on_notice(body: &NoticeResponseBody) -> Result<()> {
         return Err(missing_publication(&field(b'M')));
     }
     if field(b'V') == "WARNING" {
-        tracing::warn!(target: LOG_TARGET, code = ?field(b'C'), text = ?field(b'M'), detail = ?field(b'D'), "database_warning");
+        tracing::warn!(code = ?field(b'C'), text = ?field(b'M'), detail = ?field(b'D'), "database_warning");
     }
     Ok(())
 }

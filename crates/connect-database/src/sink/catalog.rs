@@ -42,9 +42,9 @@ const MYSQL_IS_VIEW: &str =
 const MYSQL_NO_SUCH_TABLE: u16 = 1146;
 
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Description {
+pub(crate) struct Description {
     /// Empty if the table does not exist.
-    pub(super) columns: Vec<Column>,
+    pub(crate) columns: Vec<Column>,
     pub(super) keys: Keys,
     /// Whether row security can hide rows from a delete.
     pub(super) is_filtered: bool,
@@ -70,7 +70,7 @@ pub(super) struct UniqueIndex {
 }
 
 impl Connection {
-    pub(super) async fn describe(&mut self, target: &Target) -> Result<Description> {
+    pub(crate) async fn describe(&mut self, target: &Target) -> Result<Description> {
         let quoted = self.dialect().table(target)?;
         let description = match self {
             #[cfg(feature = "postgres")]

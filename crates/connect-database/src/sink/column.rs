@@ -3,8 +3,8 @@
 use crate::quoting;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Column {
-    pub(super) name: String,
+pub(crate) struct Column {
+    pub(crate) name: String,
     pub(super) kind: ColumnKind,
     /// The type as the server prints it.
     pub(super) declared: String,

@@ -108,7 +108,7 @@ impl Connection {
     }
 
     /// Runs DDL, which needs no open transaction.
-    pub(super) async fn define(&mut self, sql: &str) -> Result<()> {
+    pub(crate) async fn define(&mut self, sql: &str) -> Result<()> {
         let statements = self.with_variables(sql);
         self.run(&statements).await
     }
@@ -228,7 +228,7 @@ impl Connection {
 }
 
 /// For a statement without a record's values.
-pub(super) fn no_data_error(error: Error) -> Error {
+pub(crate) fn no_data_error(error: Error) -> Error {
     if error.kind() == ErrorKind::Data { Error::failed(error) } else { error }
 }
 

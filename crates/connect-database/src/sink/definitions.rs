@@ -8,7 +8,7 @@ use super::ledger::{Entry, Layout, Ledger, Staged};
 use super::naming::Target;
 use super::operation::Action;
 use super::tables::Tables;
-use super::{LOG_TARGET, Task, batch, blame, remedies, tables};
+use super::{Task, batch, blame, remedies, tables};
 
 /// What a record needs, given the ledger.
 enum Step {
@@ -125,7 +125,7 @@ impl Task {
                 // A repair in place needs neither MySQL's DROP nor PostgreSQL's CREATE.
                 Err(error) if remedies::is_denied(&error) && !is_staged => {
                     let risk = "readers see a part of the table's rows until its repair has ended";
-                    tracing::warn!(target: LOG_TARGET, ?table, %error, risk, "sink_repair_not_atomic");
+                    tracing::warn!(?table, %error, risk, "sink_repair_not_atomic");
                     stages = false;
                 }
                 created => created?,

@@ -17,8 +17,7 @@ use super::remedies;
 use super::sql::Dialect;
 
 pub(crate) const NAME: &str = "milena_copies";
-/// Releases before 0.7.0 did not have this column.
-const WRITTEN_OFFSET: &str = "written_offset";
+pub(crate) const WRITTEN_OFFSET: &str = "written_offset";
 
 /// By the name that the records ask for.
 pub(crate) struct Ledger(pub(crate) BTreeMap<String, Entry>);
@@ -94,19 +93,9 @@ impl Ledger {
         Ok(Self(entries))
     }
 
-    /// Reads it for a sink, which first completes the table of an earlier release.
+    /// Reads it for a sink, which may change the table.
     pub(super) async fn open(connection: &mut Connection) -> Result<Self> {
-        let lacks_column = async |connection: &mut Connection| {
-            let columns = connection.describe(&target()).await?.columns;
-            Ok::<_, Error>(!columns.is_empty() && columns.iter().all(|column| column.name != WRITTEN_OFFSET))
-        };
-        if lacks_column(connection).await? {
-            let added = connection.define(&format!("ALTER TABLE {NAME} ADD COLUMN {WRITTEN_OFFSET} BIGINT")).await;
-            // Another task may have been faster.
-            if lacks_column(connection).await? {
-                added.map_err(|error| no_data_error(error).context(NAME))?;
-            }
-        }
+        crate::migration::complete_ledger(connection).await?;
         Self::read(connection).await
     }
 
@@ -234,7 +223,7 @@ fn markers(dialect: Dialect) -> [&'static str; 3] {
     }
 }
 
-fn target() -> Target {
+pub(crate) fn target() -> Target {
     Target { namespace: None, table: NAME.to_owned() }
 }
 

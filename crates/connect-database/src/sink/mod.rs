@@ -3,7 +3,7 @@
 //! Each batch is one database transaction, and its offsets are committed afterwards. A crash in between repeats the batch, which
 //! upserts and deletes tolerate.
 //!
-//! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` and `first` (values),
+//! Reading order: this file, `options`, `url`, `operation` (from a record to a change of a table), `naming`, `parameter` (values),
 //! `tombstones`, `tables` and `defaults` (DDL), `catalog`, `column`, `exact` (whether a value fits), `respelling`, `widening`, `sharing`,
 //! `batch` (transactions), `remedies`, `postponed`, `ledger`, `definitions` and `positions` (repairs), `outdated`, `sql`,
 //! `connection` and `locks`.
@@ -15,7 +15,6 @@ pub(super) mod connection;
 mod defaults;
 mod definitions;
 mod exact;
-mod first;
 pub(super) mod ledger;
 pub(super) mod locks;
 pub(super) mod naming;
@@ -58,8 +57,6 @@ use self::sharing::Sharing;
 use self::tables::Tables;
 use self::tombstones::Tombstones;
 use self::url::Url;
-
-const LOG_TARGET: &str = "milena_connect::database::sink";
 
 /// A batch that takes longer is rolled back and retried.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(240);
@@ -114,18 +111,12 @@ impl Connector for JdbcSink {
 #[async_trait]
 impl SinkConnector for JdbcSink {
     async fn start(&self, task: TaskContext) -> Result<Box<dyn Sink>> {
-        // A Java worker may have stored the configuration. An earlier release ignored some of the options that are refused.
-        for Problem { option, message, .. } in self.0.problems(&task.config) {
-            if !task.is_legacy {
-                return Err(Error::config(message));
-            }
-            tracing::warn!(target: LOG_TARGET, option, reason = message, "connector_option_ignored");
+        // A Java worker may have stored the configuration.
+        if let Some(problem) = self.0.problems(&task.config).first() {
+            return Err(Error::config(&problem.message));
         }
         let url = Url::parse(self.0, &task.config)?;
-        let mut settings = Settings::new(self.0, &task.config, task.is_legacy)?;
-        if task.rounds {
-            settings.keep_rounding();
-        }
+        let settings = Settings::new(self.0, &task.config)?;
         Ok(Box::new(Task {
             connection: Some(Connection::open(&url).await?),
             rules: Rules::new(&url, settings),

@@ -31,10 +31,8 @@ pub(super) enum NameFormat {
 pub(super) enum Case {
     Exact,
     Folded,
-    /// As `Folded`, but a table with the exact name wins, because earlier releases always wrote to that one.
+    /// As `Folded`, but a table with the exact name wins, because it may be in use.
     Unspecified,
-    /// `Unspecified` for a connector that began on such a release. Its new tables and columns keep their case too.
-    Legacy,
 }
 
 impl NameFormat {
@@ -102,9 +100,8 @@ impl NameFormat {
 }
 
 impl Case {
-    pub(super) fn new(vendor: Vendor, config: &Config, is_legacy: bool) -> Self {
+    pub(super) fn new(vendor: Vendor, config: &Config) -> Self {
         match vendor {
-            Vendor::Debezium if config.get("quote.identifiers").is_none() && is_legacy => Self::Legacy,
             Vendor::Debezium if config.get("quote.identifiers").is_none() => Self::Unspecified,
             Vendor::Debezium if config.flag("quote.identifiers") => Self::Exact,
             Vendor::Confluent if config.is("quote.sql.identifiers", "always") => Self::Exact,

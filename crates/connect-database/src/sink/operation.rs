@@ -1,11 +1,10 @@
 //! Decides what a record does to which table.
 
-use milena_connect_api::support::{Alteration, OutputVersion, TableDefinition};
+use milena_connect_api::support::{Alteration, TableDefinition};
 use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct, Type, Value};
 
-use super::first;
 use super::ledger::{Layout, Receipt};
-use super::naming::{Case, Target};
+use super::naming::Target;
 use super::options::{KeyMode, Settings, Vendor};
 use super::parameter::{Parameter, has_shape_attributes, is_spatial};
 use super::sql::Dialect;
@@ -209,7 +208,6 @@ impl Rules {
         if cells.is_empty() && action != Action::Truncate {
             return Err(Error::data("the record has no field to write"));
         }
-        self.check_names(&target, &cells)?;
         let inexact = &self.settings.inexact;
         for cell in &mut cells {
             cell.may_change = inexact.iter().any(|entry| entry == "*") || lists(inexact, &record.topic, &cell.column);
@@ -318,33 +316,9 @@ impl Rules {
             Vendor::Debezium => schema.clone(),
             Vendor::Confluent => physical(schema).map_err(about)?,
         };
-        let cell = |schema: Schema, value: &Value| {
-            let is_bare_shape = self.dialect == Dialect::Postgres && has_shape_attributes(&schema, value);
-            let value = Parameter::new(self.dialect, &schema, value).map_err(about)?;
-            Ok(Cell { column: name.to_owned(), schema, value, in_key, may_change: false, is_bare_shape })
-        };
-        if self.settings.version == OutputVersion::Second {
-            return cell(schema, value);
-        }
-        let first_schema = first::schema(self.dialect, &schema);
-        let first_value = first::value(self.dialect, &schema, value);
-        if self.settings.version == OutputVersion::Unknown && (first_schema != schema || first_value.is_some()) {
-            return Err(about(OutputVersion::undecided("this field's type (1 writes true as 1, JSON as jsonb and points as JSON)")));
-        }
-        cell(first_schema, first_value.as_ref().unwrap_or(value))
-    }
-
-    /// Output version 1 kept the case of names in PostgreSQL, unlike version 2.
-    fn check_names(&self, target: &Target, cells: &[Cell]) -> Result<()> {
-        let is_undecided =
-            self.settings.version == OutputVersion::Unknown && self.dialect == Dialect::Postgres && self.settings.case == Case::Unspecified;
-        let has_capitals =
-            || *target != target.folded() || cells.iter().any(|cell| cell.column.contains(|it: char| it.is_ascii_uppercase()));
-        if is_undecided && has_capitals() {
-            Err(OutputVersion::undecided("the case of names (1 keeps capitals, and 2 writes lower case)"))
-        } else {
-            Ok(())
-        }
+        let is_bare_shape = self.dialect == Dialect::Postgres && has_shape_attributes(&schema, value);
+        let value = Parameter::new(self.dialect, &schema, value).map_err(about)?;
+        Ok(Cell { column: name.to_owned(), schema, value, in_key, may_change: false, is_bare_shape })
     }
 
     pub(super) fn includes(&self, topic: &str, field: &str) -> bool {

@@ -1,6 +1,6 @@
 //! The options of Debezium's and Confluent's JDBC sinks, and the settings that either set of names yields.
 
-use milena_connect_api::support::{ForeignOption, OutputVersion};
+use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Config, Error, Key, Kind, Problem, Result};
 
 use super::naming::{Case, NameFormat};
@@ -155,7 +155,6 @@ pub(super) enum KeyMode {
 
 pub(crate) struct Settings {
     pub(super) vendor: Vendor,
-    pub(super) version: OutputVersion,
     pub(super) is_faithful: bool,
     /// Whether `faithful.copy` has chosen the name format, which leaves out the schema.
     pub(super) has_implied_format: bool,
@@ -233,7 +232,7 @@ impl Settings {
     /// Those of the sink of `milena copy`, which has the `options`.
     #[cfg(all(feature = "mysql", feature = "postgres"))]
     pub(crate) fn of_copy(options: milena_connect_api::Properties) -> Result<Self> {
-        Self::new(Vendor::Debezium, &Config::new(options, Vendor::Debezium.options()), false)
+        Self::new(Vendor::Debezium, &Config::new(options, Vendor::Debezium.options()))
     }
 
     /// Whether the sink writes `field` of the records of `topic`.
@@ -242,7 +241,7 @@ impl Settings {
         (self.included.is_empty() || lists(&self.included)) && !lists(&self.excluded)
     }
 
-    pub(super) fn new(vendor: Vendor, config: &Config, is_legacy: bool) -> Result<Self> {
+    pub(super) fn new(vendor: Vendor, config: &Config) -> Result<Self> {
         let list = |option| Vec::from_iter(config.list(option).into_iter().map(str::to_owned));
         let (mode, fields) = vendor.key_options();
         let key_modes =
@@ -257,8 +256,6 @@ impl Settings {
             has_implied_format: is_faithful
                 && config.get("collection.name.format").is_none()
                 && config.is("table.name.format", "${source.table}"),
-            // Output version 1 had only Debezium's class.
-            version: vendor.choose(OutputVersion::of(config), OutputVersion::Second),
             write: writes.into_iter().find(|(mode, _)| config.is("insert.mode", mode)).map_or(Action::Insert, |(_, action)| action),
             key_mode,
             key_fields: match list(fields) {
@@ -272,7 +269,7 @@ impl Settings {
             widens_columns: config.flag(WIDEN.name),
             needs_exact_notation: config.flag(EXACT_NOTATION.name),
             format: NameFormat::new(vendor, config)?,
-            case: Case::new(vendor, config, is_legacy),
+            case: Case::new(vendor, config),
             included: list(vendor.choose("field.include.list", "fields.whitelist")),
             excluded: vendor.choose(list("field.exclude.list"), Vec::new()),
             inexact: list(INEXACT.name),
@@ -280,12 +277,5 @@ impl Settings {
             placeholder: config.string(PLACEHOLDER.name)?.to_owned(),
             zone: vendor.zone(config)?,
         })
-    }
-
-    /// Lets the database convert every value, as for a connector that is older than the check. Any option of the check ends that.
-    pub(super) fn keep_rounding(&mut self) {
-        if self.inexact.is_empty() && !self.widens_columns && !self.needs_exact_notation {
-            self.inexact = vec!["*".to_owned()];
-        }
     }
 }

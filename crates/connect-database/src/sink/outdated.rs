@@ -1,9 +1,10 @@
 //! The tables that the sink knows to differ from their sources. Its status names them until they are copied again, or the task restarts.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use milena_connect_api::support::{Alteration, OutdatedTable, Outlook, SourceMetrics, SourceSample};
+use milena_support::lock;
 
 #[derive(Default)]
 pub(super) struct Outdated(Mutex<BTreeMap<String, Finding>>);
@@ -36,7 +37,7 @@ impl Outdated {
     }
 
     fn tables(&self) -> MutexGuard<'_, BTreeMap<String, Finding>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

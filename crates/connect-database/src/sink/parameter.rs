@@ -1,7 +1,5 @@
 //! Converts the values of records, with Kafka's and Debezium's logical types, to statement parameters.
 
-use std::fmt::Write;
-
 use chrono::{DateTime, Datelike, NaiveDateTime};
 use milena_connect_api::support::avro::UNBOUNDED_SCALE;
 use milena_connect_api::{Decimal, Error, Json, Result, Schema, Struct, Type, Value};
@@ -116,10 +114,7 @@ impl Parameter {
             Self::Null => None,
             Self::Integer(number) => Some(number.to_string()),
             Self::Text(text) => Some(text.clone()),
-            Self::Bytes(bytes) => Some(bytes.iter().fold("\\x".to_owned(), |mut text, byte| {
-                let _ = write!(text, "{byte:02x}");
-                text
-            })),
+            Self::Bytes(bytes) => Some(format!("\\x{}", hex::encode(bytes))),
         }
     }
 }

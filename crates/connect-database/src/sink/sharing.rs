@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use milena_connect_api::{Error, Result};
 
-use super::LOG_TARGET;
 use super::naming::Target;
 use super::operation::{Action, Operation};
 
@@ -45,7 +44,7 @@ impl Sharing {
         if first.topic != topic && !first.is_reported {
             first.is_reported = true;
             let topics = [first.topic.as_str(), topic];
-            tracing::warn!(target: LOG_TARGET, table = %operation.target, ?topics, remedy = REMEDY, "sink_table_shared");
+            tracing::warn!(table = %operation.target, ?topics, remedy = REMEDY, "sink_table_shared");
             return Ok(Some(first.topic.clone()));
         }
         Ok(None)

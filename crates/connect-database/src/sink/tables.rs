@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_connect_api::support::{Alteration, EarlierValue, Outlook, OutputVersion};
+use milena_connect_api::support::{Alteration, EarlierValue, Outlook};
 use milena_connect_api::{Error, ErrorKind, Result, Schema};
 
 pub(super) use self::replacement::require_empty;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 pub(crate) use self::search_index::drop_search_index;
 pub(crate) use self::staging::{discard_stage, stage_of};
-use super::LOG_TARGET;
 use super::catalog::{Description, Keys, UniqueIndex};
 use super::column::{Capacity, Column, Generation};
 use super::connection::{Connection, no_data_error};
@@ -144,22 +143,20 @@ impl Table {
         if case == Case::Exact || folded == *target {
             // A table that already has mixed-case columns gets more of them.
             let is_mixed = columns.iter().any(|column| column.name.contains(|it: char| it.is_ascii_uppercase()));
-            let folds = !matches!(case, Case::Exact | Case::Legacy) && !is_mixed;
+            let folds = case != Case::Exact && !is_mixed;
             return Ok(Self::new(target.clone(), description, folds));
         }
         let folded_description = connection.describe(&folded).await?;
         let folded_columns = &folded_description.columns;
-        // Debezium's offsets look like those of an earlier release, so a table that it may have created is used in any case.
-        if columns.is_empty() && (case != Case::Legacy || !folded_columns.is_empty()) {
+        if columns.is_empty() {
             return Ok(Self::new(folded, folded_description, true));
         }
         let quoting = settings.vendor.choose("quote.identifiers=true", "quote.sql.identifiers=always");
-        let switch = if columns.is_empty() { "quote.identifiers=false" } else { "rename that table" };
-        let remedy = format!("set {quoting} to write to {target}, or {switch} to write to {folded}");
+        let remedy = format!("set {quoting} to write to {target}, or rename that table to write to {folded}");
         if case == Case::Folded && !folded_columns.is_empty() {
             return Err(Error::failed(format_args!("both {target} and {folded} exist; {remedy}")));
         }
-        tracing::warn!(target: LOG_TARGET, table = %target, remedy, "sink_table_case_kept");
+        tracing::warn!(table = %target, remedy, "sink_table_case_kept");
         Ok(Self::new(target.clone(), description, false))
     }
 
@@ -269,7 +266,7 @@ impl Table {
                     LockWait::Brief => connection.run_or_give_way(&self.name, &statement).await?,
                     LockWait::WholeBatch => connection.run(&statement).await?,
                 }
-                tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+                tracing::info!(?statement, "sink_table_changed");
                 if dialect == Dialect::MySql && matches!(column.capacity, Capacity::Float { .. }) {
                     WIDENED_FLOATS.report_each(&self.name.unquoted(), &column.name);
                 }
@@ -340,7 +337,7 @@ impl Table {
     /// The DDL that creates the table, or adds the `missing` columns.
     fn evolution(&self, connection: &Connection, settings: &Settings, missing: &[NewColumn], has_defaults: bool) -> Result<String> {
         let dialect = connection.dialect();
-        let key_collation = connection.unpadded_collation().filter(|_| settings.version != OutputVersion::First);
+        let key_collation = connection.unpadded_collation();
         let cells = Vec::from_iter(missing.iter().map(|new| new.cell.clone()));
         let (name, remedy) = (&self.name, |confluent| settings.vendor.choose("schema.evolution=basic", confluent));
         match cells.first().filter(|_| !self.columns.is_empty()) {
@@ -407,7 +404,7 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
         };
         match defined {
             Ok(()) => {
-                tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+                tracing::info!(?statement, "sink_table_changed");
                 table.report_unfilled(connection.dialect(), &missing, has_defaults, outdated);
             }
             Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),

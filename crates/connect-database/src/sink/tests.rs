@@ -1,4 +1,4 @@
-use milena_connect_api::support::{OutputVersion, properties};
+use milena_connect_api::support::properties;
 use milena_connect_api::{Data, ErrorKind, Record, Schema, Struct, TopicPartition, Transform, Type, Value};
 
 use super::batch::{MAX_STATEMENT_BYTES, statement_rows};
@@ -21,10 +21,7 @@ fn config(options: &[(&str, &str)]) -> Config {
 
 fn rules(dialect: Dialect, vendor: Vendor, config: &Config) -> Rules {
     let endpoint = Endpoint { database: Some("db".to_owned()), ..Endpoint::default() };
-    Rules::new(
-        &Url { dialect, endpoint, session: Vec::new(), parameters: Config::default() },
-        Settings::new(vendor, config, false).unwrap(),
-    )
+    Rules::new(&Url { dialect, endpoint, session: Vec::new(), parameters: Config::default() }, Settings::new(vendor, config).unwrap())
 }
 
 fn consumed(record: &Record) -> SinkRecord {
@@ -81,7 +78,7 @@ fn mysql_compares_a_bit_key_as_a_number() {
 #[test]
 fn quotes_do_not_become_part_of_a_table_name() {
     for format in ["\"${topic}\"", "`${topic}`"] {
-        let error = Settings::new(Vendor::Debezium, &config(&[("table.name.format", format)]), false).err().unwrap();
+        let error = Settings::new(Vendor::Debezium, &config(&[("table.name.format", format)])).err().unwrap();
         assert!(error.to_string().contains("without quotes"), "{error}");
     }
 }
@@ -272,14 +269,10 @@ fn options_with_an_effect_are_refused() {
 }
 
 #[tokio::test]
-async fn a_stored_option_that_is_refused_fails_the_task_unless_an_earlier_release_has_ignored_it() {
-    let start = async |option, is_legacy| {
-        let mut task = TaskContext::new("c", 0, config(&[("connection.url", "malformed"), option]));
-        task.is_legacy = is_legacy;
-        JdbcSink(Vendor::Debezium).start(task).await.err().unwrap().to_string()
-    };
-    assert!(start(("use.time.zone", "Asia/Seoul"), false).await.contains("times are written in UTC"));
-    assert!(start(("hibernate.default_schema", "a"), true).await.contains("invalid connection.url"));
+async fn a_stored_option_that_is_refused_fails_the_task() {
+    let task = TaskContext::new("c", 0, config(&[("connection.url", "malformed"), ("use.time.zone", "Asia/Seoul")]));
+    let error = JdbcSink(Vendor::Debezium).start(task).await.err().unwrap();
+    assert!(error.to_string().contains("times are written in UTC"), "{error}");
 }
 
 #[test]
@@ -312,27 +305,21 @@ fn nanoseconds_are_not_cut_before_the_column_is_known() {
 }
 
 #[test]
-fn each_output_version_keeps_its_values_and_column_types() {
-    let cases: [(Mapping, Value, &str, &str); 6] = [
-        (Mapping::Int32, 1.into(), "integer 1", "integer 1"),
-        (Mapping::Boolean, true.into(), "boolean 1", "boolean true"),
-        (Mapping::Array(Mapping::Boolean.into()), Value::Array(vec![false.into()]), r#"boolean[] {"0"}"#, r#"boolean[] {"false"}"#),
-        (Mapping::Named("io.debezium.data.Json"), "[1]".into(), "jsonb [1]", "json [1]"),
-        (Mapping::Bits(i32::MAX), Value::Bytes(vec![5, 0].into()), "varbit 0000000000000101", "varbit 101"),
-        (Mapping::Point, point(1.5, 2.0, 0).unwrap(), r#"jsonb {"#, "point (1.5,2.0)"),
+fn values_get_debeziums_column_types() {
+    let cases: [(Mapping, Value, &str); 6] = [
+        (Mapping::Int32, 1.into(), "integer 1"),
+        (Mapping::Boolean, true.into(), "boolean true"),
+        (Mapping::Array(Mapping::Boolean.into()), Value::Array(vec![false.into()]), r#"boolean[] {"false"}"#),
+        (Mapping::Named("io.debezium.data.Json"), "[1]".into(), "json [1]"),
+        (Mapping::Bits(i32::MAX), Value::Bytes(vec![5, 0].into()), "varbit 101"),
+        (Mapping::Point, point(1.5, 2.0, 0).unwrap(), "point (1.5,2.0)"),
     ];
-    for (mapping, value, first, second) in cases {
+    let rules = rules(Dialect::Postgres, Vendor::Debezium, &config(&[("primary.key.mode", "none")]));
+    for (mapping, value, expected) in cases {
         let record = &records(&table("t", &[("c", mapping, false)]), vec![Change::Insert(vec![value])])[0];
-        let written = |version: OutputVersion| {
-            let config = version.pass_to(config(&[("primary.key.mode", "none")]));
-            let Operation { target, cells, .. } =
-                rules(Dialect::Postgres, Vendor::Debezium, &config).operation(&consumed(record))?.unwrap();
-            let statement = Dialect::Postgres.create_table(&target, &cells, None).unwrap();
-            Ok::<_, Error>(format!("{} {}", statement.rsplit(' ').next().unwrap().trim_end_matches(')'), cells[0].value.text().unwrap()))
-        };
-        assert!(written(OutputVersion::First).unwrap().starts_with(first), "{first}");
-        assert_eq!(written(OutputVersion::Second).unwrap(), second);
-        let expected = if first == second { Ok(second.to_owned()) } else { Err(ErrorKind::Config) };
-        assert_eq!(written(OutputVersion::Unknown).map_err(|error| error.kind()), expected);
+        let Operation { target, cells, .. } = rules.operation(&consumed(record)).unwrap().unwrap();
+        let statement = Dialect::Postgres.create_table(&target, &cells, None).unwrap();
+        let column_type = statement.rsplit(' ').next().unwrap().trim_end_matches(')');
+        assert_eq!(format!("{column_type} {}", cells[0].value.text().unwrap()), expected);
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use milena_connect_api::{Record, SinkRecord, TopicPartition, Value};
 
-use super::LOG_TARGET;
 use super::naming::Target;
 use super::operation::{Action, Rules};
 
@@ -56,7 +55,7 @@ impl Tombstones {
         }
         for (partition, offsets) in unknown {
             let remedy = "delete their rows if they still exist; a collection.name.format without ${source} needs no change event";
-            tracing::warn!(target: LOG_TARGET, %partition, ?offsets, remedy, "sink_tombstones_not_applied");
+            tracing::warn!(%partition, ?offsets, remedy, "sink_tombstones_not_applied");
         }
         located
     }

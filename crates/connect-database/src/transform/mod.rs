@@ -11,7 +11,6 @@ use std::collections::VecDeque;
 
 use milena_connect_api::{Data, Error, Field, Kind, Result, Schema, Struct, Value};
 
-const LOG_TARGET: &str = "milena_connect::database::transform";
 const ADJUSTMENTS: Kind = Kind::Choice(&["none", "avro", "avro_unicode"]);
 const MAX_CACHED_SCHEMAS: usize = 64;
 

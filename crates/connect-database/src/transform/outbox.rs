@@ -4,7 +4,7 @@ use milena_connect_api::support::{ForeignOption, Rewrite};
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
 use super::expansion::Expansion;
-use super::{ADJUSTMENTS, LOG_TARGET, add_field, change_event, field, member, or_default};
+use super::{ADJUSTMENTS, add_field, change_event, field, member, or_default};
 use crate::capture::mapping::names;
 
 const PLACEMENT: &str = "table.fields.additional.placement";
@@ -95,7 +95,7 @@ impl EventRouter {
         if let (Some(expansion), Value::String(text), false) = (&self.expansion, &payload.value, is_empty) {
             match expansion.apply(self.config.string("table.field.event.payload")?, text) {
                 Ok(expanded) => payload = expanded,
-                Err(error) => tracing::warn!(target: LOG_TARGET, id = ?id.value.to_string(), %error, "outbox_payload_not_expanded"),
+                Err(error) => tracing::warn!(id = ?id.value.to_string(), %error, "outbox_payload_not_expanded"),
             }
         }
         let Value::String(route) = self.column(row, "route.by.field")?.value else {
@@ -174,8 +174,8 @@ impl Transform for EventRouter {
         match event.get("op") {
             Some(Value::String(op)) if op == "d" => {}
             Some(Value::String(op)) if op == "u" => match self.config.string("table.op.invalid.behavior")?.to_ascii_lowercase().as_str() {
-                "warn" => tracing::warn!(target: LOG_TARGET, topic = &*record.topic, "outbox_update_ignored"),
-                "error" => tracing::error!(target: LOG_TARGET, topic = &*record.topic, "outbox_update_ignored"),
+                "warn" => tracing::warn!(topic = &*record.topic, "outbox_update_ignored"),
+                "error" => tracing::error!(topic = &*record.topic, "outbox_update_ignored"),
                 _ => return Err(Error::data("a row of the outbox was updated, and table.op.invalid.behavior is fatal")),
             },
             _ => return self.route(event, record).map(Some),

@@ -1,13 +1,11 @@
 //! `ExtractNewRecordState`: replaces a change event with the row that it contains.
 
-mod first;
-
 use std::sync::Arc;
 
-use milena_connect_api::support::{Alteration, OutputVersion};
+use milena_connect_api::support::Alteration;
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
-use super::{DerivedSchemas, LOG_TARGET, add_field, change_event, field, member, required};
+use super::{DerivedSchemas, add_field, change_event, field, member, required};
 
 const MODE: &str = "delete.tombstone.handling.mode";
 const MODES: Kind = Kind::Choice(&["drop", "tombstone", "delete-to-tombstone", "rewrite", "rewrite-with-tombstone"]);
@@ -58,25 +56,6 @@ enum Tombstones {
 struct Addition {
     path: String,
     name: String,
-}
-
-/// The transform of one output version.
-pub(crate) struct Versioned(Box<dyn Transform>);
-
-pub(crate) fn build(config: &Config) -> Result<Versioned> {
-    Ok(Versioned(match OutputVersion::of(config) {
-        OutputVersion::First => Box::new(first::ExtractNewRecordState::new(config)?),
-        OutputVersion::Second => Box::new(ExtractNewRecordState::new(config)?),
-        OutputVersion::Unknown => {
-            return Err(OutputVersion::undecided("ExtractNewRecordState (1 sends two tombstones for a delete, and 2 follows Debezium)"));
-        }
-    }))
-}
-
-impl Transform for Versioned {
-    fn apply(&mut self, record: Record) -> Result<Option<Record>> {
-        self.0.apply(record)
-    }
 }
 
 impl ExtractNewRecordState {
@@ -133,7 +112,7 @@ impl ExtractNewRecordState {
                     .try_for_each(|(schema, _)| add_field(&mut fields, &addition.name, required(schema).optional()))?;
             }
             for Addition { path, .. } in self.fields.iter().chain(&self.headers).filter(|addition| addition.read(event).is_none()) {
-                tracing::warn!(target: LOG_TARGET, field = path, schema = event.schema().name(), "added_field_missing");
+                tracing::warn!(field = path, schema = event.schema().name(), "added_field_missing");
             }
             Ok(required(&row.schema().with_fields(fields)))
         })?;

@@ -174,7 +174,7 @@ impl Catalog for Bucket {
         };
         // The next load or commit makes up for these.
         if let Err(error) = self.write_hint(&base.name, version).await.and(self.delete_old_versions(base, &versions).await) {
-            tracing::warn!(target: crate::LOG_TARGET, table = %base.name, %error, "table_commit_cleanup_failed");
+            tracing::warn!(table = %base.name, %error, "table_commit_cleanup_failed");
         }
         Ok(Outcome::Committed)
     }
@@ -186,6 +186,5 @@ fn kept_versions(metadata: &Metadata) -> Result<u64> {
 
 /// A UUID of version 4.
 fn random_uuid() -> String {
-    let digits = format!("{:032x}", fastrand::u128(..));
-    format!("{}-{}-4{}-a{}-{}", &digits[..8], &digits[8..12], &digits[13..16], &digits[17..20], &digits[20..])
+    uuid::Builder::from_random_bytes(fastrand::u128(..).to_be_bytes()).into_uuid().to_string()
 }

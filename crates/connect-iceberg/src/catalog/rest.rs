@@ -1,11 +1,12 @@
 //! A client of the Iceberg REST catalog API.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use http::{Method, StatusCode};
 use milena_connect_api::{Error, Json, Properties, Result, json};
+use milena_support::lock;
 use object_store::client::HttpRequest;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::sync::OnceCell;
@@ -127,7 +128,7 @@ impl Rest {
                 credentials, or if the catalog can issue some, iceberg.catalog.header.X-Iceberg-Access-Delegation=vended-credentials";
             return Err(Error::config(format_args!("the catalog asks for remote signing, which the sink does not support; {remedy}")));
         }
-        let mut storages = self.storages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut storages = lock(&self.storages);
         if storages.get(name).is_none_or(|storage| storage.properties != properties) {
             storages.insert(name.clone(), Arc::new(Storage::new(properties)));
         }

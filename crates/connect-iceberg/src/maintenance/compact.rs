@@ -19,7 +19,7 @@ use crate::offsets::Offsets;
 use crate::parquet::WriteOptions;
 use crate::scan::{self, Contents, PositionDeletes};
 use crate::snapshot::{self, Attempts, Draft};
-use crate::{LOG_TARGET, deletes, naming};
+use crate::{deletes, naming};
 
 /// Fewer small files are not worth a rewrite.
 const MIN_MERGED_FILES: usize = 5;
@@ -107,7 +107,7 @@ pub(super) async fn run(run: &Run<'_>, table: &Table) -> Result<Round> {
     if !commit(run, table, &contents, Rewrite { operation, entries, replaced, moves, options }).await? {
         return Ok(Round::Overtaken);
     }
-    tracing::info!(target: LOG_TARGET, table = %table.name, files_removed = removed.len(), files_added, "table_compacted");
+    tracing::info!(table = %table.name, files_removed = removed.len(), files_added, "table_compacted");
     Ok(round)
 }
 
@@ -156,7 +156,7 @@ impl<'a> Compaction<'a> {
             match if is_own { Ok(()) } else { scan::open(self.table, file, None).await.map(drop) } {
                 Ok(()) => readable.extend([file.path.as_str()]),
                 // Such as an imported file without field IDs. It is left to the engine that added it.
-                Err(error) if error.kind() == ErrorKind::Failed => tracing::debug!(target: LOG_TARGET, %error, "table_file_not_merged"),
+                Err(error) if error.kind() == ErrorKind::Failed => tracing::debug!(%error, "table_file_not_merged"),
                 Err(error) => return Err(error),
             }
         }

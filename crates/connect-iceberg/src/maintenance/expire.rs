@@ -10,7 +10,7 @@ use super::reachable::{InUse, Reachable};
 use crate::catalog::{Outcome, Table};
 use crate::format::metadata::{MAIN, Metadata, Snapshot, Update};
 use crate::snapshot::{self, Attempts};
-use crate::{LOG_TARGET, storage};
+use crate::storage;
 
 /// Iceberg's default.
 const DEFAULT_MAX_AGE_MS: i64 = 5 * 86_400_000;
@@ -41,7 +41,7 @@ pub(super) async fn run(run: &Run<'_>, mut table: Table, reachable: &mut Reachab
     table = table.reload(run.catalog).await?;
     removed.retain(|snapshot| table.metadata.snapshot(snapshot.snapshot_id).is_none());
     let files = delete_files(&table, &removed, &reachable.files(&table).await?).await?;
-    tracing::info!(target: LOG_TARGET, table = %table.name, snapshots = removed.len(), files, "table_snapshots_expired");
+    tracing::info!(table = %table.name, snapshots = removed.len(), files, "table_snapshots_expired");
     Ok(table)
 }
 

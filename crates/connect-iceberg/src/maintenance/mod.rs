@@ -19,7 +19,6 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::Instant;
 
 use self::reachable::Reachable;
-use crate::LOG_TARGET;
 use crate::catalog::{self, Catalog, TableName};
 use crate::metrics::TableMetrics;
 use crate::offsets::Offsets;
@@ -88,7 +87,7 @@ impl Maintainer {
             };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::failed);
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(work)) {
-                tracing::error!(target: LOG_TARGET, %error, "table_maintenance_stopped");
+                tracing::error!(%error, "table_maintenance_stopped");
             }
         };
         std::thread::Builder::new().name("table-maintenance".to_owned()).spawn(run).map_err(Error::retriable)?;
@@ -122,7 +121,7 @@ async fn serve(settings: &Settings, mut requests: mpsc::UnboundedReceiver<Arc<Ha
         let counter = match Box::pin(run.all(memories.entry(handle.name.clone()).or_default())).await {
             Ok(()) => &handle.metrics.maintenance_runs,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, table = %handle.name, %error, "table_maintenance_failed");
+                tracing::warn!(table = %handle.name, %error, "table_maintenance_failed");
                 &handle.metrics.maintenance_failures
             }
         };
@@ -160,7 +159,7 @@ impl Run<'_> {
                 compact::Round::Complete => break,
                 compact::Round::Partial => table = table.reload(self.catalog).await?,
                 compact::Round::Overtaken => {
-                    tracing::info!(target: LOG_TARGET, table = %table.name, "table_compaction_abandoned");
+                    tracing::info!(table = %table.name, "table_compaction_abandoned");
                     table = table.reload(self.catalog).await?;
                 }
             }

@@ -9,8 +9,8 @@ use milena_connect_api::support::wall_clock_ms;
 
 use super::reachable::Reachable;
 use crate::catalog::{Table, stage};
+use crate::naming;
 use crate::snapshot::MAX_FILE_AGE_MS;
-use crate::{LOG_TARGET, naming};
 
 /// The difference from the age of a committed file allows for wrong clocks.
 const MIN_AGE_MS: i64 = 4 * MAX_FILE_AGE_MS;
@@ -36,7 +36,7 @@ pub(super) async fn remove(table: &Table, reachable: &mut Reachable) -> Result<(
         table.storage.delete(uri).await?;
     }
     if !old.is_empty() {
-        tracing::info!(target: LOG_TARGET, table = %table.name, files = old.len(), "table_orphans_removed");
+        tracing::info!(table = %table.name, files = old.len(), "table_orphans_removed");
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ pub(crate) struct Placeholder {
 
 impl Placeholder {
     pub(crate) fn new(text: &str) -> Self {
-        let encodings = [STANDARD.encode(text), URL_SAFE.encode(text), hex(text.as_bytes()), json!({ text: text }).to_string()];
+        let encodings = [STANDARD.encode(text), URL_SAFE.encode(text), hex::encode(text), json!({ text: text }).to_string()];
         Self { text: text.to_owned(), encodings, uuid: name_based_uuid(text) }
     }
 
@@ -39,16 +39,5 @@ impl Placeholder {
 
 /// Version 3 without a namespace, as Java's `UUID.nameUUIDFromBytes` returns it.
 fn name_based_uuid(text: &str) -> String {
-    let mut bytes: [u8; 16] = Md5::digest(text).into();
-    bytes[6] = bytes[6] & 0x0f | 0x30;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    uuid_text(bytes)
-}
-
-pub(super) fn uuid_text(bytes: [u8; 16]) -> String {
-    [&bytes[..4], &bytes[4..6], &bytes[6..8], &bytes[8..10], &bytes[10..]].map(hex).join("-")
-}
-
-fn hex(bytes: &[u8]) -> String {
-    Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat()
+    uuid::Builder::from_md5_bytes(Md5::digest(text).into()).into_uuid().to_string()
 }

@@ -304,8 +304,5 @@ fn binary(value: &Value) -> Option<Bytes> {
 
 fn uuid(value: &Value) -> Option<Bytes> {
     let Value::String(text) = value else { return binary(value).filter(|bytes| bytes.len() == 16) };
-    let is_group = |group: &str| group.bytes().all(|digit| digit.is_ascii_hexdigit());
-    let is_canonical = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.split('-').all(is_group);
-    let number = u128::from_str_radix(&text.replace('-', ""), 16).ok().filter(|_| is_canonical)?;
-    Some(Bytes::copy_from_slice(&number.to_be_bytes()))
+    Some(Bytes::copy_from_slice(text.parse::<uuid::fmt::Hyphenated>().ok()?.as_uuid().as_bytes()))
 }

@@ -52,7 +52,7 @@ fn value_of(kind: &Kind, cell: &Cell) -> Option<Value> {
             Value::Decimal(Decimal::from_bytes(&digits.to_be_bytes(), scale.cast_signed()).ok()?)
         }
         (Cell::Bytes(text), Kind::String) => str::from_utf8(text).ok()?.into(),
-        (Cell::Bytes(bytes), Kind::Uuid) => super::placeholder::uuid_text(bytes[..].try_into().ok()?).into(),
+        (Cell::Bytes(bytes), Kind::Uuid) => uuid::Uuid::from_slice(bytes).ok()?.to_string().into(),
         (Cell::Bytes(bytes), _) => Value::Bytes(bytes.clone()),
         (Cell::List(items), Kind::List(element)) => {
             Value::Array(items.iter().map(|item| value_of(&element.kind, item)).collect::<Option<_>>()?)

@@ -128,6 +128,21 @@ async fn each_routed_table_gets_its_records_once() {
 }
 
 #[tokio::test]
+async fn the_end_of_a_repair_is_not_skipped_for_lack_of_a_route_field() {
+    let dynamic = [("iceberg.tables", ""), ("iceberg.tables.dynamic-enabled", "true"), TOLERANT];
+    for (route, is_refused) in [(("iceberg.tables.route-field", "to"), true), (("iceberg.tables.route-by-topic", "true"), false)] {
+        let lake = Lake::new(&[&dynamic[..], &[route]].concat());
+        let mut input = records(0, [json!({})]);
+        input[0].record = milena_connect_api::support::RepairMark::Publish.end_marker("db.a".into());
+        let result = lake.start(&Group::new()).await.unwrap().put(&input).await;
+        match result {
+            Ok(skipped) => assert!(!is_refused && skipped.is_empty(), "{skipped:?}"),
+            Err(error) => assert!(is_refused && error.to_string().contains("route-by-topic=true"), "{error}"),
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_full_buffer_stores_appended_rows_and_commits_upserts() {
     for upserts in [false, true] {
         let lake = Lake::new(&[("iceberg.buffer.bytes", "65536"), (UPSERT.0, &upserts.to_string())]);

@@ -4,7 +4,6 @@ use milena_connect_api::support::{Alteration, EarlierValue, Violation};
 use milena_connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
 
 use super::TableWriter;
-use crate::LOG_TARGET;
 use crate::buffer::Files;
 use crate::format::cell::Cell;
 use crate::format::metadata::{Definition, Properties, Update};
@@ -58,7 +57,7 @@ impl TableWriter {
         if !self.exists() {
             return Err(Error::retriable("the catalog does not show the table that it has created"));
         }
-        tracing::info!(target: LOG_TARGET, table = %self.name(), location = self.loaded().table.metadata.location, "table_created");
+        tracing::info!(table = %self.name(), location = self.loaded().table.metadata.location, "table_created");
         Ok(true)
     }
 
@@ -170,7 +169,7 @@ impl TableWriter {
             let changed = if evolves { self.needed_schema(request)? } else { None };
             if let Some(schema) = changed {
                 self.change_schema(schema, request, &mut attempts).await?;
-                tracing::info!(target: LOG_TARGET, table = %self.name(), schema_id = self.loaded().layout.schema_id, "table_schema_changed");
+                tracing::info!(table = %self.name(), schema_id = self.loaded().layout.schema_id, "table_schema_changed");
                 continue;
             }
             match error {
@@ -223,7 +222,7 @@ impl TableWriter {
         self.loaded.as_mut().expect("it was read above").layout.fields = fields;
         self.refresh().await?;
         self.is_in_doubt = false;
-        tracing::info!(target: LOG_TARGET, table = %self.name(), "table_rewritten");
+        tracing::info!(table = %self.name(), "table_rewritten");
         Ok(())
     }
 

@@ -4,7 +4,6 @@ use milena_connect_api::{Error, Result};
 
 use super::progress::Progress;
 use super::{Loaded, TableWriter};
-use crate::LOG_TARGET;
 use crate::deletes::Replaced;
 use crate::format::manifest::{DataFile, Entry};
 use crate::offsets::{Offsets, Span};
@@ -47,7 +46,7 @@ impl TableWriter {
         (self.removals, self.next_schema, self.batch.rows) = Default::default();
         self.progress.values_mut().for_each(|progress| progress.base = progress.next);
         self.handle.metrics.on_commit();
-        tracing::debug!(target: LOG_TARGET, table = %self.name(), files = commit.rows.len() + commit.other_paths.len(), "table_committed");
+        tracing::debug!(table = %self.name(), files = commit.rows.len() + commit.other_paths.len(), "table_committed");
         Ok(())
     }
 

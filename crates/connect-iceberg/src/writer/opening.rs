@@ -3,7 +3,6 @@
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::TableWriter;
-use crate::LOG_TARGET;
 use crate::format::cell::Cell;
 use crate::format::schema::{Field, Schema, named};
 use crate::migration::Migration;
@@ -64,7 +63,7 @@ impl TableWriter {
             Err(error) if error.kind() == ErrorKind::Data => return Err(Error::config(format_args!("{error}; {remedy}"))),
             committed => committed?,
         }
-        tracing::info!(target: LOG_TARGET, table = %self.name(), "table_rewritten");
+        tracing::info!(table = %self.name(), "table_rewritten");
         self.refresh().await
     }
 }

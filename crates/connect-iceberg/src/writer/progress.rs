@@ -3,7 +3,6 @@
 use milena_connect_api::{Error, Result, TopicPartition};
 
 use super::TableWriter;
-use crate::LOG_TARGET;
 use crate::offsets::Source;
 use crate::options::SCOPE;
 use crate::routing::Routing;
@@ -38,7 +37,7 @@ impl TableWriter {
             loaded.offsets.check(source, settings)?;
             source.landmarks.extend(loaded.offsets.last(source));
             if settings.replays_rollbacks && loaded.offsets.lacks_deleted_topic(&loaded.table.metadata, source)? {
-                tracing::warn!(target: LOG_TARGET, %table, topic = partition.topic(), "table_replay_lacks_deleted_topic");
+                tracing::warn!(%table, topic = partition.topic(), "table_replay_lacks_deleted_topic");
             }
         }
         if stored < noted && !settings.replays_rollbacks {
@@ -53,10 +52,10 @@ impl TableWriter {
         }
         let committed = source.assignment.committed;
         if stored < noted {
-            tracing::warn!(target: LOG_TARGET, %table, %partition, from = stored, "table_replaying");
+            tracing::warn!(%table, %partition, from = stored, "table_replaying");
         } else if noted.is_none() && stored > committed.or(Some(0)) {
             // Without a note, the group's offsets were probably reset.
-            tracing::warn!(target: LOG_TARGET, %table, %partition, from = committed, to = stored, "table_skips_passed_records");
+            tracing::warn!(%table, %partition, from = committed, to = stored, "table_skips_passed_records");
         }
         self.assigned += 1;
         let progress = Progress { source: source.clone(), base: stored, first: None, next: stored, timestamp: None, number: self.assigned };

@@ -8,7 +8,6 @@ use milena_connect_api::{Error, Result, SinkRecord};
 
 use super::replacement::with_optional_new_keys;
 use super::{Context, TableWriter};
-use crate::LOG_TARGET;
 use crate::catalog::Table;
 use crate::catalog::stage::{self, Stage};
 use crate::format::metadata::{Properties, Update};
@@ -68,11 +67,11 @@ impl TableWriter {
         self.refresh().await?;
         self.require_keys(strict).await?;
         self.is_in_doubt = false;
-        tracing::info!(target: LOG_TARGET, table = %self.name(), ?mark, "table_repair_ended");
+        tracing::info!(table = %self.name(), ?mark, "table_repair_ended");
         let kept = BTreeSet::from_iter(rows.0.into_iter().flat_map(|(_, entries)| entries).map(|entry| entry.file.path));
         if let Err(error) = stage.remove(&staged.table, &kept).await {
             // Maintenance removes them as orphans.
-            tracing::warn!(target: LOG_TARGET, table = %self.name(), %error, "table_stage_not_removed");
+            tracing::warn!(table = %self.name(), %error, "table_stage_not_removed");
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
 //! The JSON converter. With `schemas.enable`, a value is wrapped as `{"schema": ..., "payload": ...}`.
 
 use bytes::Bytes;
-use milena_connect_api::support::{OutputVersion, read_plain_json};
+use milena_connect_api::support::read_plain_json;
 
 use super::json_schema::{read_schema, write_schema};
 use super::json_value::{Format, members, parse};
-use crate::{Config, Converter, Data, Encoded, Error, ErrorKind, Key, Kind, Result, Schema, Value};
+use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Schema, Value};
 
 pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("schemas.enable", Kind::Boolean, "true", "Whether each value is wrapped in an envelope with its schema."),
@@ -20,7 +20,6 @@ const MAX_CACHED_SCHEMAS: usize = 64;
 
 pub(super) struct JsonConverter {
     envelope: bool,
-    version: OutputVersion,
     format: Format,
     fixed_schema: Option<Schema>,
     /// Schemas, and their envelopes up to the payload. Most recently added last.
@@ -34,7 +33,6 @@ impl JsonConverter {
         let invalid = |error| config.invalid("schema.content", format_args!("a Connect schema in JSON ({error})"));
         Ok(Self {
             envelope: config.flag("schemas.enable"),
-            version: OutputVersion::of(config),
             format: Format {
                 numeric_decimals: config.is("decimal.format", "NUMERIC"),
                 null_to_default: config.flag("replace.null.with.default"),
@@ -51,7 +49,7 @@ impl JsonConverter {
         }
         let mut prefix = br#"{"schema":"#.to_vec();
         match schema {
-            Some(schema) => write_schema(schema, None, self.version, &mut prefix)?,
+            Some(schema) => write_schema(schema, None, &mut prefix)?,
             None => prefix.extend_from_slice(b"null"),
         }
         prefix.extend_from_slice(br#","payload":"#);
@@ -83,8 +81,7 @@ impl JsonConverter {
             return Err(Error::data(format_args!("expected an object with only \"schema\" and \"payload\"; {remedy}")).recurring());
         };
         let schema = Some(parse(schema.get())?).filter(|json| !json.is_null()).map(|json| read_schema(&json)).transpose()?;
-        // The cache only saves time here, so a prefix that depends on an unknown output version must not fail the record.
-        self.prefix(&schema).map(drop).or_else(|error| if error.kind() == ErrorKind::Config { Ok(()) } else { Err(error) })?;
+        self.prefix(&schema)?;
         self.read(schema, payload.get())
     }
 }

@@ -1,6 +1,5 @@
 //! Schemas in the JSON converter's envelope. Members are written in Kafka's order, so equal keys hash to the same partition.
 
-use milena_connect_api::support::OutputVersion;
 use serde_json::Value as Json;
 
 use super::json_value::{Format, write_json};
@@ -9,7 +8,7 @@ use crate::{Error, Field, Result, Schema, Type};
 const DEFAULTS: Format = Format { numeric_decimals: false, null_to_default: false };
 
 /// `field` is the schema's name in its struct.
-pub(super) fn write_schema(schema: &Schema, field: Option<&str>, version: OutputVersion, out: &mut Vec<u8>) -> Result<()> {
+pub(super) fn write_schema(schema: &Schema, field: Option<&str>, out: &mut Vec<u8>) -> Result<()> {
     let member = |name: &str, out: &mut Vec<u8>| out.extend_from_slice(format!(",\"{name}\":").as_bytes());
     let type_name = match schema.kind() {
         Type::Float32 => "float",
@@ -20,19 +19,19 @@ pub(super) fn write_schema(schema: &Schema, field: Option<&str>, version: Output
     match schema.kind() {
         Type::Array(items) => {
             member("items", out);
-            write_schema(items, None, version, out)?;
+            write_schema(items, None, out)?;
         }
         Type::Map(keys, values) => {
             member("keys", out);
-            write_schema(keys, None, version, out)?;
+            write_schema(keys, None, out)?;
             member("values", out);
-            write_schema(values, None, version, out)?;
+            write_schema(values, None, out)?;
         }
         Type::Struct(fields) => {
             out.extend_from_slice(br#","fields":["#);
             for (index, field) in fields.iter().enumerate() {
                 out.extend((index > 0).then_some(b','));
-                write_schema(&field.schema, Some(&field.name), version, out)?;
+                write_schema(&field.schema, Some(&field.name), out)?;
             }
             out.push(b']');
         }
@@ -43,7 +42,7 @@ pub(super) fn write_schema(schema: &Schema, field: Option<&str>, version: Output
     for (index, name) in ["optional", "name", "version", "doc", "parameters"].into_iter().enumerate() {
         if !attributes[index].is_null() {
             member(name, out);
-            if name == "parameters" { write_parameters(schema, version, out)? } else { write_json(&attributes[index], out)? }
+            if name == "parameters" { write_parameters(schema, out)? } else { write_json(&attributes[index], out)? }
         }
     }
     if let Some(default) = schema.default_value() {
@@ -58,17 +57,10 @@ pub(super) fn write_schema(schema: &Schema, field: Option<&str>, version: Output
     Ok(())
 }
 
-/// Java keeps the order of insertion, in which a decimal's scale comes first. Output version 1 orders them by name.
-fn write_parameters(schema: &Schema, version: OutputVersion, out: &mut Vec<u8>) -> Result<()> {
+/// Java keeps the order of insertion, in which a decimal's scale comes first.
+fn write_parameters(schema: &Schema, out: &mut Vec<u8>) -> Result<()> {
     let mut parameters = Vec::from_iter(schema.parameters());
-    let follows_scale = |(name, _): &(&String, &String)| *name != "scale";
-    match version {
-        OutputVersion::Second => parameters.sort_by_key(follows_scale),
-        OutputVersion::Unknown if !parameters.is_sorted_by_key(follows_scale) => {
-            return Err(OutputVersion::undecided("the bytes of keys (in a decimal's schema, 1 puts scale last, and 2 first)"));
-        }
-        OutputVersion::First | OutputVersion::Unknown => {}
-    }
+    parameters.sort_by_key(|(name, _)| *name != "scale");
     for (index, (name, value)) in parameters.into_iter().enumerate() {
         out.push(if index == 0 { b'{' } else { b',' });
         write_json(name, out)?;

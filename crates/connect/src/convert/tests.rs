@@ -1,5 +1,3 @@
-use milena_connect_api::support::OutputVersion;
-
 use super::*;
 use crate::config::properties;
 use crate::{Bytes, Config, Converter, Data, Encoded, ErrorKind, Result, Schema, Struct, Value};
@@ -113,18 +111,12 @@ fn plain_values_round_trip() {
 }
 
 #[test]
-fn each_output_version_keeps_its_order_of_a_decimals_parameters() {
+fn a_decimals_scale_is_its_first_parameter() {
     let schema = Schema::decimal(0).with_parameter("connect.decimal.precision", "4");
     let data = Data::new(schema, Value::Decimal("1".parse().unwrap()));
-    let converter =
-        |version: OutputVersion| Plugins::builtin().converter("Json").unwrap().build(version.pass_to(Config::default())).unwrap();
-    let write = |version| {
-        let mut out = Vec::new();
-        converter(version).encode("t", &data, &mut out).map(|_| String::from_utf8(out).unwrap())
-    };
-    assert!(write(OutputVersion::First).unwrap().contains(r#"{"connect.decimal.precision":"4","scale":"0"}"#));
-    let second = write(OutputVersion::Second).unwrap();
-    assert!(second.contains(r#"{"scale":"0","connect.decimal.precision":"4"}"#));
-    assert!(write(OutputVersion::Unknown).unwrap_err().to_string().contains("set milena.output.version"));
-    assert_eq!(converter(OutputVersion::Unknown).decode("t", Some(second.into())).unwrap(), data);
+    let mut out = Vec::new();
+    converter("Json", &[]).encode("t", &data, &mut out).unwrap();
+    let text = String::from_utf8(out).unwrap();
+    assert!(text.contains(r#"{"scale":"0","connect.decimal.precision":"4"}"#), "{text}");
+    assert_eq!(converter("Json", &[]).decode("t", Some(text.into())).unwrap(), data);
 }

@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Plan;
 use crate::config::clients::ClientProperties;
 use crate::single::START_TIMEOUT;
-use crate::{Config, Error, Json, Result, TopicPartition};
+use crate::{Config, Error, Result, TopicPartition};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     name: String,
     client: ClientProperties,
     pub(super) admin: Admin,
@@ -58,19 +58,8 @@ impl Cluster {
         Ok(offsets.into_iter().map(|(partition, committed)| crate::runtime::stamp::assignment(&group, partition, &committed)).collect())
     }
 
-    /// A copy that began with libpq's conventions has an offset under this name, beside that of capture.
-    pub(super) fn conventions_owner(&self) -> String {
-        format!("{}-conventions", self.name)
-    }
-
-    pub(super) async fn has_offset_of(&self, connector: &str) -> Result<bool> {
-        let is_own =
-            |record: &ConsumerRecord| serde_json::from_slice::<Json>(record.key().unwrap_or_default()).is_ok_and(|key| key[0] == connector);
-        self.has_record(&self.offsets_topic(), SeekTo::Beginning, is_own).await
-    }
-
     /// Whether the records of `topic` that follow those in `written` include the end of a repair.
-    pub(super) async fn has_end_marker(&self, topic: &str, written: &[Assignment]) -> Result<bool> {
+    pub(crate) async fn has_end_marker(&self, topic: &str, written: &[Assignment]) -> Result<bool> {
         let committed = written.iter().find(|assignment| assignment.partition.topic() == topic).and_then(|assignment| assignment.committed);
         let is_marker =
             |record: &ConsumerRecord| record.headers().any(|(name, value)| RepairMark::is_ending(name, value.unwrap_or_default()));

@@ -13,10 +13,11 @@ use crate::{
     Config, Connector, Error, Key, Kind, Planner, Problem, Properties, Result, Source, SourceConnector, SourceOffsets, TaskContext,
 };
 
-const OWN_TOPICS: Key = Key::optional(
+const OWN_TOPICS: Key = Key::with_default(
     "sync.group.offsets.own.topics.enabled",
     Kind::Boolean,
-    "Whether a group that reads the copies of the target's own topics gets offsets in those topics. It is on in a new mirror.",
+    "true",
+    "Whether a group that reads the copies of the target's own topics gets offsets in those topics.",
 );
 
 const OPTIONS: &[Key] = &[
@@ -54,10 +55,6 @@ impl MirrorCheckpoint {
 impl Connector for MirrorCheckpoint {
     fn options(&self) -> &[Key] {
         &self.options
-    }
-
-    fn later_defaults(&self) -> &'static [(&'static str, &'static str)] {
-        &[(OWN_TOPICS.name, "true")]
     }
 
     async fn validate(&self, config: &Config) -> Vec<Problem> {

@@ -1,7 +1,7 @@
 //! Keeps the target's topics, partitions, topic options and ACLs in step with the source's, and divides the partitions among tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use milena_client::ErrorCode;
@@ -11,6 +11,7 @@ use milena_client::admin::{
 };
 use milena_config::topic::{PROTECTION, is_site_option};
 use milena_config::transfer::{Copier, Platform};
+use milena_support::lock;
 use regex::Regex;
 
 use super::flow::{End, Flow, SECONDS, TopicFilter};
@@ -28,10 +29,11 @@ const EXCLUDED_OPTIONS: &str = concat!(
 const MAX_SHOWN_TOPICS: usize = 20;
 const OPTION_FILTERS: Kind = Kind::Choice(&["org.apache.kafka.connect.mirror.DefaultConfigPropertyFilter"]);
 
-pub(super) const SITE_OPTIONS: Key = Key::optional(
+const SITE_OPTIONS: Key = Key::with_default(
     "sync.topic.site.configs.enabled",
     Kind::Boolean,
-    "Whether the topic options for tiering, validation, protection and durability are copied. A new mirror leaves them out.",
+    "false",
+    "Whether the topic options for tiering, validation, protection and durability are copied.",
 );
 
 pub(super) const OPTIONS: &[Key] = &[
@@ -83,7 +85,7 @@ pub(super) async fn maintain(flow: &Flow, planner: &Planner) -> Result<()> {
         filter: TopicFilter::new(&flow.config, "")?,
         reverse: TopicFilter::new(&flow.config, "reverse.")?,
         excluded_options: flow.config.patterns("config.properties.exclude")?,
-        copies_site_options: flow.config.get(SITE_OPTIONS.name).is_none() || flow.config.flag(SITE_OPTIONS.name),
+        copies_site_options: flow.config.flag(SITE_OPTIONS.name),
         omitted: Mutex::default(),
     };
     mirror.refresh_topics(planner).await?;
@@ -244,7 +246,7 @@ impl Mirror<'_> {
 
     async fn source_options(&self, topics: &[String]) -> Result<BTreeMap<String, Result<Properties>>> {
         let mut all = self.options(&self.source, self.translated, topics, self.flow.config.is("use.defaults.from", "source")).await?;
-        let mut omitted = self.omitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut omitted = lock(&self.omitted);
         for (topic, options) in &mut all {
             for (option, _) in options.iter_mut().flat_map(|options| options.extract_if(.., |name, _| !self.follows(name))) {
                 if omitted.insert((topic.clone(), option.clone())) {

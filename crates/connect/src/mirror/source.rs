@@ -42,10 +42,6 @@ impl Connector for MirrorSource {
         &self.options
     }
 
-    fn later_defaults(&self) -> &'static [(&'static str, &'static str)] {
-        &[(metadata::SITE_OPTIONS.name, "false")]
-    }
-
     async fn validate(&self, config: &Config) -> Vec<Problem> {
         Flow::problems(config, &self.local, &[End::Source, End::Target])
     }

@@ -71,21 +71,6 @@ pub(super) async fn status(State(shared): Worker, Path(name): Name) -> Reply {
     ok(connector_status(&shared, &name, None)?)
 }
 
-/// Kafka's responses get no further member, because Java's clients refuse one that they do not know.
-pub(super) async fn output(State(shared): Worker, Path(name): Name) -> Reply {
-    refresh(&shared).await;
-    shared.connector_config(&name)?;
-    let output = shared.configs.read(|state| state.stored_output(&name));
-    let mut body = json!({ "version": output.and_then(|output| output.version.number()) });
-    if output.is_some_and(|output| output.is_legacy == Some(true)) {
-        body["legacy"] = true.into();
-    }
-    if output.is_some_and(|output| output.rounds) {
-        body["rounds"] = true.into();
-    }
-    ok(body)
-}
-
 pub(super) async fn restart(State(shared): Worker, Path(name): Name, query: Query) -> Reply {
     let restart =
         Restart { include_tasks: has(&query, "includeTasks", "true"), only_failed: has(&query, "onlyFailed", "true"), task: None };

@@ -46,7 +46,6 @@ fn connector_routes() -> Router<Arc<Shared>> {
         .route("/connectors/{name}", get(connectors::describe).delete(connectors::delete))
         .route("/connectors/{name}/config", get(connectors::config).put(connectors::put).patch(connectors::patch))
         .route("/connectors/{name}/status", get(connectors::status))
-        .route("/connectors/{name}/output", get(connectors::output))
         .route("/connectors/{name}/restart", post(connectors::restart))
         .route("/connectors/{name}/pause", put(connectors::pause))
         .route("/connectors/{name}/resume", put(connectors::resume))

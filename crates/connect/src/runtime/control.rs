@@ -1,14 +1,13 @@
 //! Creates, changes and deletes connectors by writing to the config topic.
 
-use milena_connect_api::support::OutputVersion;
 use serde_json::Value as Json;
 use tokio::sync::MutexGuard;
 
 use super::Shared;
-use super::settings::Mode;
 use super::setup::Setup;
 use crate::config::properties_from_json;
-use crate::storage::configs::{Output, Restart, Target, connector_entry, output_entry, restart_entry, target_entry, task_entries};
+use crate::migration::OutputRecord;
+use crate::storage::configs::{Restart, Target, connector_entry, output_entry, restart_entry, target_entry, task_entries};
 use crate::storage::statuses::status_entry;
 use crate::storage::{Entry, Job};
 use crate::{Error, ErrorKind, Properties};
@@ -111,11 +110,11 @@ impl Shared {
         Ok(self.configs.apply(&[connector_entry(name, Some(&self.validated(name, config).await?))]).await?)
     }
 
-    /// Offsets are kept, as in Kafka. So is output version 1, for a connector that is created again and continues at them.
+    /// Offsets are kept, as in Kafka. So is a pending migration, for a connector that is created again and continues at them.
     pub(crate) async fn delete_connector(&self, name: &str) -> Result<(), Refusal> {
         self.configs.read_to_end().await?;
         let mut entries = vec![connector_entry(name, None), target_entry(name, None)];
-        entries.extend((!self.has_first_output(name)).then(|| output_entry(name, None)));
+        entries.extend((!self.awaits_migration(name)).then(|| output_entry(name, None)));
         self.change(name, entries).await?;
         let entries: Vec<_> =
             self.statuses.read(|state| state.of(name).map(|(job, _)| status_entry(job, None)).chain(state.forget_topics(name)).collect());
@@ -151,7 +150,7 @@ impl Shared {
         if self.settings.config.flag(option) { Ok(()) } else { Err(Refusal::Forbidden(format!("the worker has {option}=false"))) }
     }
 
-    pub(super) async fn take_turn(&self) -> Result<MutexGuard<'_, ()>, Refusal> {
+    pub(crate) async fn take_turn(&self) -> Result<MutexGuard<'_, ()>, Refusal> {
         let turn = self.control.lock().await;
         self.configs.read_to_end().await?;
         Ok(turn)
@@ -160,17 +159,15 @@ impl Shared {
     /// The connector's own record comes last, so that it does not start in between.
     fn creation(&self, name: &str, config: &Properties, target: Option<Target>) -> Vec<Entry> {
         let mut entries = vec![target_entry(name, target)];
-        // A standalone worker creates its connectors at each start.
-        if self.settings.mode != Mode::Standalone && !self.has_first_output(name) {
-            let has_later_defaults = Setup::new(self, config).is_ok_and(|setup| !setup.plugin.connector().later_defaults().is_empty());
-            entries.push(output_entry(name, Some(Output { has_later_defaults, ..OutputVersion::Second.into() })));
+        if !self.awaits_migration(name) {
+            entries.push(output_entry(name, Some(OutputRecord::MIGRATED)));
         }
         entries.push(connector_entry(name, Some(config)));
         entries
     }
 
-    fn has_first_output(&self, name: &str) -> bool {
-        self.configs.read(|state| state.output(name)) == Some(OutputVersion::First)
+    fn awaits_migration(&self, name: &str) -> bool {
+        self.configs.read(|state| state.output(name)).is_some_and(OutputRecord::is_pending)
     }
 
     /// Writes `entries` if the connector exists.

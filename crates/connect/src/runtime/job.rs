@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use milena_connect_api::support::{OutdatedTable, OutputVersion, PartitionState};
+use milena_connect_api::support::{OutdatedTable, PartitionState};
+use milena_support::lock;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,7 +21,7 @@ use crate::plugins::Role;
 use crate::storage::Job;
 use crate::storage::configs::Target;
 use crate::storage::statuses::{State, TraceKind, topic_entry};
-use crate::{Config, Error, ErrorKind, Properties, Result, SinkOffsets, TaskContext};
+use crate::{Config, Error, ErrorKind, Properties, Result, SinkOffsets, TaskContext, migration};
 
 /// An attempt that ran this long resets the back-off. It exceeds the clients' timeouts, so that waiting is not taken for working.
 const STABLE_AFTER: Duration = Duration::from_secs(300);
@@ -156,9 +157,9 @@ impl JobContext {
         }
     }
 
-    pub(super) fn task_context(&self, setup: &Setup, version: OutputVersion) -> TaskContext {
+    pub(super) fn task_context(&self, setup: &Setup) -> TaskContext {
         let (connector, task) = (self.job.connector.clone(), self.job.task.unwrap_or_default());
-        let mut context = TaskContext::new(connector, task, version.pass_to(setup.config.clone()));
+        let mut context = TaskContext::new(connector, task, setup.config.clone());
         context.exactly_once = self.shared.settings.exactly_once();
         context
     }
@@ -191,11 +192,11 @@ impl JobContext {
     }
 
     fn setback(&self) -> MutexGuard<'_, Option<Setback>> {
-        self.setback.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.setback)
     }
 
     fn stall(&self) -> MutexGuard<'_, Option<String>> {
-        self.stall.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.stall)
     }
 
     fn failure_trace(&self) -> Option<String> {
@@ -205,11 +206,11 @@ impl JobContext {
 
     fn retry_trace(&self) -> Option<String> {
         let failure = self.failure_trace();
-        let outdated = self.outdated.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let outdated = lock(&self.outdated).clone();
         failure.into_iter().chain(outdated).reduce(|failure, outdated| format!("{failure}\n{outdated}"))
     }
 
-    /// Names the outdated tables in the status. The tools of release 0.6.0 recognize these lines by their first words.
+    /// Names the outdated tables in the status.
     pub(super) fn report_outdated(&self, config: &Config) {
         let tables = self.metrics.reported.outdated_tables();
         let reason = |table: &OutdatedTable| config.redact(&format!("{}; {}", table.cause, table.outlook));
@@ -219,7 +220,7 @@ impl JobContext {
             lines.push(format!("and {} more tables", tables.len() - lines.len()));
         }
         let text = (!lines.is_empty()).then(|| lines.join("\n"));
-        let earlier = std::mem::replace(&mut *self.outdated.lock().unwrap_or_else(PoisonError::into_inner), text.clone());
+        let earlier = std::mem::replace(&mut *lock(&self.outdated), text.clone());
         if earlier != text {
             self.refresh_trace();
         }
@@ -247,7 +248,7 @@ impl JobContext {
     }
 
     pub(super) fn abandoned(&self) -> MutexGuard<'_, SinkOffsets> {
-        self.abandoned.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.abandoned)
     }
 
     /// Adds the failure of a call, which is repeated after `delay`, to the status.
@@ -329,7 +330,7 @@ impl JobContext {
         if runtime.block_on(self.unless_stopped(async { sleep(delay).await })).is_none() {
             return Ok(());
         }
-        let setup = super::output::with_later_defaults(self, Setup::new(&self.shared, &self.raw)?);
+        let setup = Setup::new(&self.shared, &self.raw)?;
         let bounded = async {
             tokio::select! {
                 biased;
@@ -350,7 +351,6 @@ impl JobContext {
     }
 
     async fn run(&self, setup: &Setup) -> Result<()> {
-        setup.config.clone().checked(&setup.keys)?;
         if self.job.task.is_none() {
             return self.unless_stopped(planning::run(self, setup)).await.unwrap_or(Ok(()));
         }
@@ -360,6 +360,12 @@ impl JobContext {
         if self.unless_stopped(self.paused(false)).await.is_none() {
             return Ok(());
         }
+        // It comes first, because it explains the values that the check would only refuse.
+        let Some(migrated) = self.unless_stopped(migration::before_task(&self.shared, setup, self.spec.version)).await else {
+            return Ok(());
+        };
+        migrated?;
+        setup.config.clone().checked(&setup.keys)?;
         match &setup.plugin.role {
             Role::Source(connector) => source_task::run(self, setup, &**connector).await,
             Role::Sink(connector) => sink_task::run(self, setup, &**connector).await,

@@ -1,8 +1,9 @@
 //! Log levels that the REST API changes at run time (KIP-495, KIP-976).
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use milena_support::lock;
 use serde::Serialize;
 
 use crate::{Error, Result, wall_clock_ms};
@@ -33,7 +34,7 @@ impl LogLevels {
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, Level> {
-        self.levels.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.levels).clone()
     }
 
     /// Returns the level in upper case.
@@ -51,14 +52,14 @@ impl LogLevels {
         Ok(level)
     }
 
-    /// Sets the level of `logger` and of the loggers below it, and returns their names.
+    /// Sets the level of `logger` and of the loggers whose names start with it, and returns their names.
     pub(crate) fn set(&self, logger: &str, level: &str) -> Result<Vec<String>> {
         let level = Level { level: self.check(logger, level)?, last_modified: Some(wall_clock_ms()) };
-        let mut levels = self.levels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut levels = lock(&self.levels);
         if levels.len() == MAX_LOGGERS && !levels.contains_key(logger) {
             return Err(Error::config(format_args!("at most {MAX_LOGGERS} loggers can have their own level")));
         }
-        let below = levels.keys().filter(|name| *name != logger && (logger == ROOT || name.starts_with(&format!("{logger}::"))));
+        let below = levels.keys().filter(|name| *name != logger && (logger == ROOT || name.starts_with(logger)));
         let changed: Vec<String> = below.cloned().chain([logger.to_owned()]).collect();
         levels.extend(changed.iter().map(|name| (name.clone(), level.clone())));
         let directive =

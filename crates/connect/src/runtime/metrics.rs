@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use milena_connect_api::support::PartitionState;
 use milena_http::prometheus::{label, write_family, write_sample};
+use milena_support::lock;
 
 use super::troubles::Troubles;
 use super::{Health, Shared};
@@ -96,7 +97,7 @@ impl Metrics {
         for (_, metrics) in self.running().into_iter().filter(|(job, _)| job.connector == connector && job.task.is_some()) {
             work.checkpoint = metrics.reported.checkpoint();
             // A sink names a table before it passes the records that it could not write.
-            work.applied.extend(metrics.applied.lock().unwrap_or_else(PoisonError::into_inner).clone());
+            work.applied.extend(lock(&metrics.applied).clone());
             work.outdated.extend(metrics.reported.outdated_tables());
             work.written += metrics.records_written.get();
         }
@@ -116,29 +117,29 @@ impl Metrics {
     }
 
     pub(super) fn register(&self, job: &Job) -> Arc<JobMetrics> {
-        let (metrics, mut jobs) = (Arc::default(), self.jobs.lock().unwrap_or_else(PoisonError::into_inner));
+        let (metrics, mut jobs) = (Arc::default(), lock(&self.jobs));
         jobs.retain(|_, metrics| metrics.strong_count() > 0);
         jobs.insert(job.clone(), Arc::downgrade(&metrics));
         metrics
     }
 
     fn running(&self) -> Vec<(Job, Arc<JobMetrics>)> {
-        let jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let jobs = lock(&self.jobs);
         jobs.iter().filter_map(|(job, metrics)| Some((job.clone(), metrics.upgrade()?))).collect()
     }
 }
 
 impl JobMetrics {
     pub(super) fn troubles(&self) -> MutexGuard<'_, Troubles> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.troubles)
     }
 
     pub(super) fn set_applied(&self, applied: SinkOffsets) {
-        *self.applied.lock().unwrap_or_else(PoisonError::into_inner) = applied;
+        *lock(&self.applied) = applied;
     }
 
     pub(super) fn set_partitions(&self, partitions: Vec<PartitionState>) {
-        *self.partitions.lock().unwrap_or_else(PoisonError::into_inner) = partitions;
+        *lock(&self.partitions) = partitions;
     }
 
     /// The labels and the value of each partition that has one.
@@ -147,7 +148,7 @@ impl JobMetrics {
             let (value, index) = (value(state)?, state.partition.map(|index| format!(",partition=\"{index}\"")).unwrap_or_default());
             Some((format!("{job},{}{index}", label("topic", &state.topic)), value))
         };
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner).iter().filter_map(series).collect()
+        lock(&self.partitions).iter().filter_map(series).collect()
     }
 }
 

@@ -5,9 +5,7 @@
 //!
 //! Reading order: `settings` and `setup` (options); `member` and `assignor` (which jobs run here); `supervisor` and `job` (their
 //! threads); `planning`, `source_task` and `sink_task` (what the threads do); `halts` (partitions that have failed);
-//! `output` (whose output a connector gives);
-//! `publisher` (statuses); `control`, `offsets` and
-//! `metrics` (what the REST API calls).
+//! `publisher` (statuses); `control`, `offsets` and `metrics` (what the REST API calls).
 
 mod assignor;
 pub(crate) mod control;
@@ -20,7 +18,6 @@ pub(crate) mod log_levels;
 pub(crate) mod member;
 pub(crate) mod metrics;
 pub(crate) mod offsets;
-mod output;
 mod pipeline;
 mod planning;
 #[cfg(feature = "iceberg")]

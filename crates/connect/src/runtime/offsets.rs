@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use milena_client::admin::Admin;
+use milena_client::admin::{Admin, GroupOffset};
 use milena_client::{ErrorCode, TopicPartition};
 use serde_json::{Value as Json, json};
 
@@ -90,9 +90,7 @@ async fn alter_sink(shared: &Shared, setup: &Setup, changes: Option<Offsets>) ->
         }
     }
     if !committed.is_empty() {
-        // Offsets without a stamp stay so, because only a task can tell where they come from.
-        let stamp = Stamp::of_group(&admin.list_group_offsets(&group).await?);
-        let metadata = stamp.map(|stamp| stamp.to_string()).unwrap_or_default();
+        let metadata = Stamp::default().to_string();
         let offsets = committed.into_iter().map(|(partition, offset)| (partition, offset, metadata.clone()));
         sink_task::clients(shared, setup, setup.name())?.consumer.commit_for(&group, offsets).await??;
     }
@@ -100,6 +98,12 @@ async fn alter_sink(shared: &Shared, setup: &Setup, changes: Option<Offsets>) ->
         return Ok(());
     }
     unless_missing(admin.try_delete_group_offsets(&group, &deleted).await.and_then(|results| results.into_values().collect()))
+}
+
+/// The offsets of a sink's group, read with the address and the credentials of its consumer.
+pub(crate) async fn sink_offsets(shared: &Shared, setup: &Setup) -> Result<BTreeMap<TopicPartition, GroupOffset>> {
+    let consumer = sink_task::clients(shared, setup, setup.name())?.consumer;
+    Ok(consumer.only_connection().admin()?.list_group_offsets(consumer.get("group.id").unwrap_or_default()).await?)
 }
 
 fn sink_group(shared: &Shared, setup: &Setup) -> Result<(Admin, String)> {

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::{ConsumerRecord, ProducerRecord};
-use milena_connect_api::support::OutputVersion;
 use milena_support::Backoff;
 use tokio::time::Instant;
 
@@ -69,7 +68,7 @@ impl Pipeline {
     pub(super) fn converter(shared: &Shared, connector: &Config, option: &str, defaults: Defaults<'_>) -> Result<Stage> {
         let config = if connector.get(option).is_some() { connector } else { &shared.settings.config };
         let factory = shared.plugins.converter(config.string(option)?).map_err(|error| error.context(option))?;
-        let options = OutputVersion::of(connector).pass_to(config.section(&format!("{option}.")));
+        let options = config.section(&format!("{option}."));
         let mut converter = factory.build(factory.with_defaults(options, defaults)).map_err(|error| error.context(option))?;
         let (name, role) = match option {
             "key.converter" => ("KEY_CONVERTER", Role::Key),

@@ -2,25 +2,21 @@
 
 use std::future::pending;
 
-use milena_connect_api::support::OutputVersion;
 use tokio::sync::watch;
 
 use super::Shared;
 use super::job::JobContext;
 use super::setup::Setup;
-use super::stamp::TAKEN_OVER;
-use crate::storage::configs::{Target, fencing_entry, output_entry, task_config, task_entries};
+use crate::storage::configs::{Target, fencing_entry, task_config, task_entries};
 use crate::storage::statuses::State;
-use crate::{Error, Planner, Properties, Result};
+use crate::{Error, Planner, Properties, Result, migration};
 
 /// Runs until it fails or is cancelled.
 pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
     let (shared, name) = (&*context.shared, &context.job.connector);
     let has_stale_tasks = || shared.configs.read(|state| !state.task_configs(name).is_empty() && state.current_tasks(name).is_none());
-    // The new plan replaces the tasks that show it.
-    if is_taken_over(context) && shared.configs.read(|state| state.output(name).is_none()) {
-        shared.configs.apply(&[output_entry(name, Some(OutputVersion::Second.into()))]).await?;
-    }
+    migration::before_planning(shared, setup).await?;
+    setup.config.clone().checked(&setup.keys).map_err(|error| migration::explain(setup, error))?;
     match context.spec.target {
         Target::Started => {
             for option in context.raw.keys().filter(|name| !super::ignored::is_read(setup, &shared.plugins, name)) {
@@ -56,10 +52,7 @@ async fn plan(context: &JobContext, setup: &Setup) -> Result<()> {
                 if tasks.len() > max_tasks {
                     return Err(Error::failed(format_args!("the connector planned {} tasks, but tasks.max is {max_tasks}", tasks.len())));
                 }
-                let mut tasks: Vec<_> = tasks.iter().map(|task| task_config(&context.raw, task)).collect();
-                if !setup.plugin.is_source() && is_taken_over(context) {
-                    tasks.iter_mut().for_each(|task| drop(task.insert(TAKEN_OVER.to_owned(), "true".to_owned())));
-                }
+                let tasks: Vec<_> = tasks.iter().map(|task| task_config(&context.raw, task)).collect();
                 store(context, setup, &tasks).await?;
                 if context.spec.target == Target::Paused {
                     return Ok(());
@@ -80,12 +73,6 @@ async fn plan(context: &JobContext, setup: &Setup) -> Result<()> {
         result = connector => result,
         result = keep_stored => result,
     }
-}
-
-/// Whether a Java worker has planned the stored tasks, or those that they replaced.
-fn is_taken_over(context: &JobContext) -> bool {
-    let is_marked = |task: &Properties| task.contains_key("task.class") || task.contains_key(TAKEN_OVER);
-    context.shared.configs.read(|state| state.task_configs(&context.job.connector).iter().any(is_marked))
 }
 
 async fn store(context: &JobContext, setup: &Setup, tasks: &[Properties]) -> Result<()> {

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use milena_connect_api::support::OutputVersion;
-
 use super::halts::{Halts, SKIP_RECORDS};
 use super::pipeline::Pipeline;
 use super::settings::{ALLOWED_LOCATIONS, Mode};
@@ -43,7 +41,7 @@ const COMMON: &[Key] = &[
     Key::optional("header.converter", Kind::Class, "Replaces the worker's converter for headers."),
     Key::with_default("transforms", Kind::List, "", "The aliases of the transforms, in order."),
     Key::with_default("predicates", Kind::List, "", "The aliases of the predicates."),
-    OutputVersion::KEY,
+    crate::migration::OUTPUT_VERSION,
     Key::with_default("errors.tolerance", Kind::Choice(&["none", "all"]), "none", "Whether a bad record fails the task or is skipped."),
     Key::with_default("errors.retry.timeout", Kind::Integer(-1, i64::MAX), "0", "How many milliseconds a retriable call is retried."),
     Key::with_default("errors.retry.delay.max.ms", Kind::POSITIVE, "60000", "The longest delay between those retries."),
@@ -124,7 +122,7 @@ impl Setup {
         problems.into_iter().map(|problem| Problem::new(problem.option, Error::config(self.config.redact(&problem.message)))).collect()
     }
 
-    pub(super) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.config.exact("name").unwrap_or_default()
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::Admin;
 use milena_client::{CommittedOffset, Consumer, Rebalance, RebalanceKind, SeekTo, Uuid};
-use milena_connect_api::support::{Assignment, OutputVersion};
+use milena_connect_api::support::Assignment;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -15,15 +15,13 @@ use super::dead_letters::DeadLetters;
 use super::halts::Halts;
 use super::job::JobContext;
 use super::pipeline::{Pipeline, Tolerance};
-use super::settings::Mode;
 use super::setup::Setup;
-use super::stamp::{Stamp, TAKEN_OVER};
+use super::stamp::Stamp;
 use crate::config::clients::Clients;
 use crate::plugins::Role;
-use crate::storage::configs::Output;
 use crate::storage::statuses::State;
 use crate::storage::topics;
-use crate::{Error, FlushReason, Result, Sink, SinkConnector, SinkOffsets, TaskContext, TopicPartition, stable_hash};
+use crate::{Error, FlushReason, Result, Sink, SinkConnector, SinkOffsets, TopicPartition, stable_hash};
 
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How soon a sink with `topics.regex` finds a new topic.
@@ -46,8 +44,6 @@ struct SinkTask<'a> {
     group: String,
     /// The hash of the ID of the consumer's cluster.
     cluster: u64,
-    is_legacy: bool,
-    version: OutputVersion,
     halts: Halts,
     /// The records that the sink has rejected and `errors.skip.records` lists.
     skipped: BTreeSet<(TopicPartition, i64)>,
@@ -110,13 +106,6 @@ pub(super) fn clients(shared: &super::Shared, setup: &Setup, client_id: &str) ->
     Ok(clients)
 }
 
-fn task_context(context: &JobContext, setup: &Setup, version: OutputVersion, is_legacy: bool) -> TaskContext {
-    let mut task = context.task_context(setup, version);
-    task.is_legacy = is_legacy;
-    task.rounds = context.shared.configs.read(|state| state.stored_output(&task.connector)).is_some_and(|output| output.rounds);
-    task
-}
-
 impl<'a> SinkTask<'a> {
     async fn start(context: &'a JobContext, setup: &'a Setup, connector: &'a dyn SinkConnector) -> Result<Self> {
         let (shared, config) = (&*context.shared, &setup.config);
@@ -127,24 +116,6 @@ impl<'a> SinkTask<'a> {
             None => consumer.subscribe(config.list("topics"))?,
         }
         let (admin, group) = (clients.consumer.only_connection().admin()?, clients.consumer.get("group.id").unwrap_or_default().to_owned());
-        let is_taken_over = config.flag(TAKEN_OVER) || config.get("task.class").is_some();
-        let offsets = admin.list_group_offsets(&group).await?;
-        let stamped = Stamp::of_group(&offsets);
-        let unstamped = Stamp { is_legacy: !is_taken_over, may_have_first_output: !is_taken_over, ..Stamp::default() };
-        let stamp = stamped.clone().unwrap_or(unstamped);
-        // A sink that has never had a record has no earlier output to match.
-        let had_records = shared.statuses.read(|state| state.topics.get(&context.job.connector).is_some_and(|topics| !topics.is_empty()));
-        let version = if offsets.is_empty() && had_records && !is_taken_over { OutputVersion::Unknown } else { stamp.output_version() };
-        let evidence = Output { is_legacy: Some(stamp.is_legacy), ..version.into() };
-        let is_assumed = offsets.is_empty() && !had_records && !is_taken_over && super::output::is_undecided(context, config).await?;
-        let output = super::output::decide(context, config, evidence).await?;
-        if is_assumed {
-            let remedy = "if release 0.2.0 or an earlier one has stored this sink, set milena.output.version=1 before its first record";
-            tracing::warn!(version = output.version.number(), remedy, "output_version_assumed");
-        }
-        let version = output.version;
-        // Offsets without a stamp count only once, because a rollback or a reset leaves the same.
-        let is_legacy = output.is_legacy == Some(true) || stamped.is_some_and(|stamp| stamp.is_legacy) || version == OutputVersion::First;
         Ok(Self {
             context,
             setup,
@@ -152,18 +123,16 @@ impl<'a> SinkTask<'a> {
             cluster: stable_hash([super::cluster_id(admin.clone()).await?.as_bytes()]),
             admin,
             group,
-            is_legacy,
-            version,
             halts: Halts::new(config)?,
             skipped: BTreeSet::new(),
             topic_ids: BTreeMap::new(),
             assigned_at: SinkOffsets::new(),
             notes: BTreeMap::new(),
-            pipeline: Pipeline::new(shared, &version.pass_to(config.clone()), &[&setup.implied, connector.converter_defaults()].concat())?,
+            pipeline: Pipeline::new(shared, config, &[&setup.implied, connector.converter_defaults()].concat())?,
             tolerance: Tolerance::new(config, context.metrics.clone())?,
             consumer,
             dead_letters: DeadLetters::open(config, &clients).await?,
-            sink: connector.start(task_context(context, setup, version, is_legacy)).await?,
+            sink: connector.start(context.task_context(setup)).await?,
             durable: SinkOffsets::new(),
             consumed: SinkOffsets::new(),
             committed: SinkOffsets::new(),
@@ -373,10 +342,7 @@ impl<'a> SinkTask<'a> {
         let stamped = offsets.iter().filter_map(|(partition, offset)| {
             let (own, current) = (self.topic_ids.get(partition), ids.get(partition.topic())?);
             let mut committed = CommittedOffset::new(*offset);
-            let may_have_first_output = self.version != OutputVersion::Second;
-            let topic = own.map(|id| (self.cluster, *id));
-            let is_exact = self.context.shared.settings.mode == Mode::Standalone;
-            let stamp = Stamp { topic, is_legacy: self.is_legacy, may_have_first_output, is_exact };
+            let stamp = Stamp { topic: own.map(|id| (self.cluster, *id)) };
             committed.metadata = stamp.with_note(self.notes.get(partition));
             own.zip(current.as_ref()).is_none_or(|(own, current)| own == current).then(|| (partition.clone(), committed))
         });

@@ -124,10 +124,8 @@ impl<'a> SourceTask<'a> {
             Guarantee::Transactions(_) | Guarantee::ConnectorTransactions => transactional_producer(context, &clients, connector).await?,
         };
         let offsets = store.read(&context.job.connector).await?;
-        let evidence = super::output::lasting_evidence(context, &store, &offsets, connector.output_version(config, &offsets)).await?;
-        let version = super::output::decide(context, config, evidence.into()).await?.version;
-        let pipeline = Pipeline::new(shared, &version.pass_to(config.clone()), &setup.implied)?;
-        let source = connector.start(context.task_context(setup, version), offsets).await?;
+        let pipeline = Pipeline::new(shared, config, &setup.implied)?;
+        let source = connector.start(context.task_context(setup), offsets).await?;
         Ok(Self {
             context,
             source,

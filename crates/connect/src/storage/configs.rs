@@ -8,21 +8,21 @@
 //! | `target-state-<name>` | `{"state": "STARTED" or "PAUSED", "state.v2": the same, or "STOPPED"}` |
 //! | `tasks-fencing-<name>` | `{"task-count": n}`: the producers of earlier tasks are fenced, and `n` tasks may start |
 //! | `restart-connector-<name>` | `{"include-tasks": bool, "only-failed": bool}`; Milena adds `"task": n` to restart one task |
-//! | `output-version-<name>` | `{"version": 1, 2 or null}`, where null is unknown, and `"legacy": true` for a sink that began without stamps. `"later_defaults": true` marks a connector that has the defaults of 0.10.0. Only Milena has it; other workers log and skip it. |
+//! | `output-version-<name>` | An [`OutputRecord`], for the migration. Only Milena has it; other workers log and skip it. |
 //! | `logger-cluster-<logger>` | `{"level": "DEBUG"}` |
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use milena_connect_api::support::OutputVersion;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{Entry, Job, Replay, parse_json};
 use crate::config::properties_from_json;
+use crate::migration::OutputRecord;
 use crate::{Error, Properties, Result, stable_hash};
 
 /// The task option that ties a task's configuration to the connector configuration it was planned for.
-const FINGERPRINT: &str = "task.connector.fingerprint";
+pub(crate) const FINGERPRINT: &str = "task.connector.fingerprint";
 /// Requests are dropped if this many more arrive before the worker has seen them.
 const MAX_REQUESTS: usize = 1024;
 
@@ -37,27 +37,8 @@ pub(crate) struct ConfigState {
     uncommitted: BTreeMap<String, BTreeMap<u32, Properties>>,
     /// The task count and offset of the last fencing record. It outlives the connector, whose name may be used again.
     fenced: BTreeMap<String, (u32, i64)>,
-    outputs: BTreeMap<String, Output>,
+    outputs: BTreeMap<String, OutputRecord>,
     pub(crate) requests: VecDeque<(i64, Request)>,
-}
-
-/// What decides the form of a connector's output.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Output {
-    pub(crate) version: OutputVersion,
-    /// Whether a sink began on a release without stamps. It then keeps its dialect and the case of its names in any version.
-    /// It is `None` until its first task has seen its offsets, and for a source.
-    pub(crate) is_legacy: Option<bool>,
-    /// Whether a sink was stored before sinks refused the values that their target would round.
-    pub(crate) rounds: bool,
-    /// Whether the connector gets its plugin's later defaults.
-    pub(crate) has_later_defaults: bool,
-}
-
-impl From<OutputVersion> for Output {
-    fn from(version: OutputVersion) -> Self {
-        Self { version, is_legacy: None, rounds: false, has_later_defaults: false }
-    }
 }
 
 pub(crate) struct StoredConnector {
@@ -109,12 +90,7 @@ impl ConfigState {
         self.targets.get(connector).copied().unwrap_or_default()
     }
 
-    /// `None` until a task of a connector from an earlier release has started.
-    pub(crate) fn output(&self, connector: &str) -> Option<OutputVersion> {
-        self.stored_output(connector).map(|output| output.version)
-    }
-
-    pub(crate) fn stored_output(&self, connector: &str) -> Option<Output> {
+    pub(crate) fn output(&self, connector: &str) -> Option<OutputRecord> {
         self.outputs.get(connector).copied()
     }
 
@@ -194,15 +170,7 @@ impl Replay for ConfigState {
         } else if let Some(name) = key.strip_prefix("restart-connector-") {
             self.request(offset, Request::Restart(name.to_owned(), parse_json(bytes)?));
         } else if let Some(name) = key.strip_prefix("output-version-") {
-            let version = match field(&value, "version")? {
-                Some(1_u32) => OutputVersion::First,
-                Some(2) => OutputVersion::Second,
-                _ => OutputVersion::Unknown,
-            };
-            let is_legacy = value["legacy"].as_bool();
-            let output =
-                Output { version, is_legacy, rounds: value["rounds"] == true, has_later_defaults: value["later_defaults"] == true };
-            self.outputs.insert(name.to_owned(), output);
+            self.outputs.insert(name.to_owned(), parse_json(bytes)?);
         } else if let Some(logger) = key.strip_prefix("logger-cluster-") {
             self.request(offset, Request::LogLevel { logger: logger.to_owned(), level: field(&value, "level")? });
         } else if key != "session-key" {
@@ -221,15 +189,8 @@ pub(crate) fn target_entry(name: &str, target: Option<Target>) -> Entry {
     Entry::json(format!("target-state-{name}"), &target.map_or(Json::Null, value))
 }
 
-pub(crate) fn output_entry(name: &str, output: Option<Output>) -> Entry {
-    let value = output.map(|output| {
-        let mut value = json!({ "version": output.version.number(), "legacy": output.is_legacy, "rounds": output.rounds });
-        if output.has_later_defaults {
-            value["later_defaults"] = true.into();
-        }
-        value
-    });
-    Entry::json(format!("output-version-{name}"), &value.unwrap_or_default())
+pub(crate) fn output_entry(name: &str, record: Option<OutputRecord>) -> Entry {
+    Entry::json(format!("output-version-{name}"), &record.map_or(Json::Null, OutputRecord::to_json))
 }
 
 pub(crate) fn task_entries(name: &str, configs: &[Properties]) -> Vec<Entry> {

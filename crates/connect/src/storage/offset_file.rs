@@ -5,8 +5,9 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -45,7 +46,7 @@ impl OffsetFile {
 
     /// `snapshot` is called under the lock, so that an older snapshot cannot replace a newer one.
     pub(super) fn save(&self, snapshot: impl FnOnce() -> Vec<(String, Json, Json)>) -> Result<()> {
-        let _turn = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = lock(&self.lock);
         self.replace(&Contents { version: VERSION, offsets: snapshot() }).map_err(|error| Error::file(&self.path, error))
     }
 

@@ -10,8 +10,6 @@ mod routing;
 mod structure;
 mod timestamp;
 
-use milena_connect_api::support::OutputVersion;
-
 use crate::{Config, Data, Error, Key, Kind, Plugins, Predicate, Record, Result, Transform};
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms";
@@ -56,7 +54,7 @@ impl Step {
         let prefix = format!("transforms.{alias}.");
         let about = |error: Error| error.context(format_args!("transform {alias}"));
         let factory = plugins.transform(config.string(&format!("{prefix}type"))?).map_err(about)?;
-        let options = OutputVersion::of(config).pass_to(config.section(&prefix)).checked(CONDITION).map_err(about)?;
+        let options = config.section(&prefix).checked(CONDITION).map_err(about)?;
         let predicate = match options.get("predicate") {
             Some(name) if config.list("predicates").contains(&name) => {
                 let prefix = format!("predicates.{name}.");

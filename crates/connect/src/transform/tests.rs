@@ -154,27 +154,26 @@ fn a_null_that_becomes_its_default_is_reported() {
 }
 
 #[test]
-fn an_invalid_date_becomes_another_only_on_request_and_each_output_version_keeps_its_results() {
-    let read = |version: OutputVersion, options: &[(&str, &str)], text: &str| {
+fn an_invalid_date_becomes_another_only_on_request() {
+    let read = |options: &[(&str, &str)], text: &str| {
         let own = [("transforms", "t"), ("transforms.t.type", "TimestampConverter$Value"), ("transforms.t.target.type", "Date")];
-        let config = version.pass_to(Config::new(properties(&[&own, options].concat()), &[]));
+        let config = Config::new(properties(&[&own, options].concat()), &[]);
         let result = Chain::new(&config, &Plugins::builtin()).unwrap().apply(Record::new("t", Data::schemaless(text)));
         result.map(|record| record.unwrap().value.value.to_string()).unwrap_or_else(|(_, error)| format!("{:?}", error.kind()))
     };
     let format = ("transforms.t.format", "yyyy-MM-dd");
-    let versions = [OutputVersion::First, OutputVersion::Second, OutputVersion::Unknown];
     let cases = [
-        ("2026-02-28", ["2026-02-28"; 3]),
-        ("2026-02-30", ["Data"; 3]),
-        ("2026-31-12", ["Data"; 3]),
-        ("04-03-2026", ["Data"; 3]),
-        ("2026-02-28 12:00", ["Data", "2026-02-28", "Config"]),
-        ("1500-01-01", ["1500-01-01", "1500-01-10", "Config"]),
+        ("2026-02-28", "2026-02-28"),
+        ("2026-02-30", "Data"),
+        ("2026-31-12", "Data"),
+        ("04-03-2026", "Data"),
+        ("2026-02-28 12:00", "2026-02-28"),
+        ("1500-01-01", "1500-01-10"),
     ];
     for (text, expected) in cases {
-        assert_eq!(versions.map(|version| read(version, &[format], text)), expected, "{text}");
+        assert_eq!(read(&[format], text), expected, "{text}");
     }
-    assert_eq!(versions.map(|version| read(version, &[format, ("transforms.t.lenient", "true")], "2026-02-30")), ["2026-03-02"; 3]);
+    assert_eq!(read(&[format, ("transforms.t.lenient", "true")], "2026-02-30"), "2026-03-02");
 }
 
 #[test]

@@ -1,11 +1,7 @@
 //! `TimestampConverter`: converts between text, Unix times and the logical date and time types.
 
-mod first;
-mod pattern;
+use milena_connect_api::support::{Alteration, TimeFormat};
 
-use milena_connect_api::support::Alteration;
-
-use self::pattern::Pattern;
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
 use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
@@ -35,7 +31,8 @@ const MISREAD_FRACTION: Alteration = Alteration {
 pub(super) struct TimestampConverter {
     field: Option<String>,
     target: Schema,
-    format: Option<Pattern>,
+    format: Option<TimeFormat>,
+    is_lenient: bool,
     /// The character before the milliseconds of `format`, if they look like a fraction.
     decimal_mark: Option<char>,
     /// The unit of Unix times.
@@ -74,11 +71,12 @@ impl Sided for TimestampConverter {
             _ => NANOS_PER_MILLI,
         };
         let has_format = config.get("format").is_some() || *target.kind() == Type::String;
-        let format = has_format.then(|| Pattern::new(config)).transpose()?;
+        let format = has_format.then(|| TimeFormat::new(config, "format")).transpose()?;
         Ok(Self {
             field: config.get("field").map(str::to_owned),
             target,
             format,
+            is_lenient: config.flag("lenient"),
             decimal_mark: ['.', ','].into_iter().find(|mark| config.get("format").is_some_and(|it| it.contains(&format!("s{mark}S")))),
             unit_nanos,
             null_to_default: config.flag(NULL_TO_DEFAULT.name),
@@ -126,13 +124,17 @@ impl TimestampConverter {
     fn ignores_last_digits(&self, text: &str, millis: i64) -> bool {
         let Some(at) = text.rfind(|character| matches!(character, '1'..='9')) else { return false };
         let changed = [&text[..at], "0", &text[at + 1..]].concat();
-        self.format.as_ref().is_some_and(|format| format.parse(&changed).is_ok_and(|other| other == millis))
+        self.format.as_ref().is_some_and(|format| self.parse(format, &changed).is_ok_and(|other| other == millis))
+    }
+
+    fn parse(&self, format: &TimeFormat, text: &str) -> Result<i64> {
+        if self.is_lenient { format.parse(text) } else { format.parse_strictly(text) }
     }
 
     /// Returns milliseconds since 1970.
     fn read(&self, value: &Value) -> Result<i64> {
         match (value, &self.format) {
-            (Value::String(text), Some(format)) => format.parse(text),
+            (Value::String(text), Some(format)) => self.parse(format, text),
             (Value::String(_), None) => Err(Error::data("reading a timestamp from text needs the option format")),
             (Value::Int64(units), _) => narrow(i128::from(*units) * self.unit_nanos / NANOS_PER_MILLI),
             (Value::Date(days), _) => Ok(i64::from(*days) * Value::MILLIS_PER_DAY),

@@ -3,6 +3,7 @@
 mod distributed;
 mod fixture;
 mod metrics;
+mod migration;
 mod mirror_faults;
 mod mirror_groups;
 mod mirror_sites;

@@ -15,13 +15,13 @@ async fn page(mirror: &MirrorMaker, path: &str) -> (u16, String) {
     fetch(mirror.url().unwrap(), path).await
 }
 
-/// Leaves the records with which release 0.9.0 stored the connectors of the flow from `alias`. A mirror replaces their options.
-async fn store_connectors_of_0_9_0(target: &Cluster, alias: &str) {
+/// Leaves the records of a flow from `alias` whose output version was unknown. A mirror replaces their options.
+async fn store_connectors(target: &Cluster, alias: &str) {
     let topic = format!("mm2-configs.{alias}.internal");
     target.create(NewTopic::new(&topic).config("cleanup.policy", "compact")).await;
     for name in ["MirrorSourceConnector", "MirrorCheckpointConnector"] {
         let stored = json!({ "properties": { "connector.class": format!("org.apache.kafka.connect.mirror.{name}"), "name": name } });
-        let output = r#"{"legacy":null,"rounds":false,"version":2}"#;
+        let output = r#"{"legacy":null,"rounds":false,"version":null}"#;
         target.send([ProducerRecord::new(&topic).key(&format!("output-version-{name}")).value(output)]).await;
         target.send([ProducerRecord::new(&topic).key(&format!("connector-{name}")).value(&stored.to_string())]).await;
     }
@@ -121,13 +121,13 @@ async fn a_group_gets_offsets_in_the_targets_own_topics_but_keeps_those_that_it_
 }
 
 #[tokio::test]
-async fn a_stored_mirror_leaves_own_topics_alone_and_its_comparison_names_the_remedy() {
+async fn a_mirror_leaves_own_topics_alone_on_request_and_its_comparison_names_the_remedy() {
     let (_first, a) = cluster(&[]).await;
     let (_second, b) = cluster(&[]).await;
     let options = format!("{QUIET} B->A.enabled=true sync.group.offsets.enabled=true offset.lag.max=1");
     let values = numbers(0..30);
-    tokio::join!(produce(&a, "t", &values), produce(&b, "t", &values), store_connectors_of_0_9_0(&b, "A"));
-    let stored = mirror(&a, &b, &options).await;
+    tokio::join!(produce(&a, "t", &values), produce(&b, "t", &values), store_connectors(&b, "A"));
+    let stored = mirror(&a, &b, &format!("{options} sync.group.offsets.own.topics.enabled=false")).await;
     a.values("B.t", 30).await;
     commit(&a, "B.t", 10).await;
     for round in [1, 2] {
@@ -144,13 +144,13 @@ async fn a_stored_mirror_leaves_own_topics_alone_and_its_comparison_names_the_re
 }
 
 #[tokio::test]
-async fn only_a_stored_mirror_or_a_setting_copies_site_options_and_none_removes_a_protection() {
-    for (is_stored, setting, follows) in [(false, "", false), (true, "", true), (false, "sync.topic.site.configs.enabled=true", true)] {
+async fn only_a_setting_copies_site_options_and_no_mirror_removes_a_protection() {
+    for (is_stored, setting, follows) in [(false, "", false), (true, "", false), (false, "sync.topic.site.configs.enabled=true", true)] {
         let (_first, a) = cluster(&[]).await;
         let (_second, b) = cluster(&[]).await;
         a.create(NewTopic::new("t").config("durability", "page-cache").config("retention.ms", "1000000")).await;
         if is_stored {
-            store_connectors_of_0_9_0(&b, "A").await;
+            store_connectors(&b, "A").await;
         }
         let _mirror = mirror(&a, &b, &format!("{QUIET} {setting}")).await;
         let created = eventually(async || options(&b, "A.t").await, |options| !options.is_empty()).await;

@@ -1,4 +1,4 @@
-//! Sinks when a topic is recreated or a record is bad, and after an upgrade.
+//! Sinks when a topic is recreated or a record is bad.
 
 use milena_client::admin::NewTopic;
 use milena_client::{CommittedOffset, Consumer, ConsumerConfig, ProducerRecord};
@@ -112,25 +112,6 @@ async fn a_task_that_fails_with_its_only_partition_names_the_record_to_skip() {
     scene.put(&worker, &format!("{LAKE} errors.restart.max.attempts=0")).await;
     let status = expect_states(&worker, &scene.id, &["RUNNING", "FAILED"]).await.to_string();
     assert!(status.contains("-0@1 to errors.skip.records"), "{status}");
-}
-
-#[tokio::test]
-async fn a_connector_of_an_earlier_release_keeps_its_paths_until_its_operator_switches() {
-    let (scene, sink) = (Scene::new(), format!("{LAKE} flush.size=1 partitioner.class=HourlyPartitioner path.format=YYYY-MM-dd/HH"));
-    let group = scene.expand("connect-{id}");
-    let send = async |value: &str| scene.cluster.send([ProducerRecord::new(&scene.id).value(value).timestamp(1_710_406_800_000)]).await;
-    send("0").await;
-    // Earlier releases committed offsets without metadata.
-    scene.cluster.admin().try_alter_group_offsets(&group, &[(TopicPartition::new(&scene.id, 0), 1)].into()).await.unwrap().all().unwrap();
-    let steps = [("1", "", 2), ("2", "", 3), ("3", "store.dialect=confluent", 4)];
-    for (value, options, end) in steps {
-        send(value).await;
-        let worker = scene.standalone("").await;
-        scene.put(&worker, &format!("{sink} {options}")).await;
-        eventually(async || scene.cluster.group_offsets(&group).await, |offsets| *offsets == [end]).await;
-        worker.stop().await;
-    }
-    assert_eq!((lines(&scene, "2024-03-14/09"), lines(&scene, "year=2024/month=03/day=14/hour=09")), (numbers(1..3), numbers(3..4)));
 }
 
 #[tokio::test]

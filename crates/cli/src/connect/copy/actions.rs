@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use milena_connect::copy::{Comparison, Conventions, Discards, Ending, Finding, Plan, Running, Verdict, wall_clock_ms};
+use milena_connect::copy::{Comparison, Discards, Ending, Finding, Plan, Running, Verdict, wall_clock_ms};
 use milena_connect::{Error, Json, json};
 use milena_os::clock::Clock;
 
@@ -32,7 +32,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if arguments.log.log_level == "warn" {
         filter("warn,milena_connect::runtime::halts=off,milena_connect::runtime::job=off");
     }
-    let setup = choose_setup(arguments)?;
+    let setup = Setup::new(arguments)?;
     if arguments.print_config {
         return writeln!(std::io::stdout(), "{:#}", configuration(&setup.plan)).context("cannot write the configuration");
     }
@@ -50,25 +50,6 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
     say("The copied tables stay as they are.");
     Ok(())
-}
-
-/// A copy that an earlier release has started keeps that release's reading of its URLs. The brokers are asked only if that matters.
-fn choose_setup(arguments: &Arguments) -> anyhow::Result<Setup> {
-    let libpq = Setup::new(arguments, Conventions::Libpq);
-    let Ok(earlier) = Setup::new(arguments, Conventions::Earlier) else { return libpq };
-    let shortcomings = earlier.databases.shortcomings(libpq.as_ref().ok().map(|libpq| &libpq.databases));
-    if shortcomings.is_empty() {
-        return libpq;
-    }
-    let needs_brokers = !arguments.verify && !arguments.remove && !arguments.print_config;
-    match runtime()?.block_on(earlier.plan.has_earlier_conventions()) {
-        Ok(false) => return libpq,
-        Ok(true) => {}
-        Err(error) if needs_brokers => return Err(error.into()),
-        Err(error) => warn(&format!("the copy is taken for one from before release 0.8.0, because {error}")),
-    }
-    shortcomings.iter().for_each(|shortcoming| warn(shortcoming));
-    Ok(earlier)
 }
 
 fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use milena_connect::Properties;
-use milena_connect::copy::{Address, Conventions, Databases, Plan, properties};
+use milena_connect::copy::{Address, Databases, Plan, properties};
 
 use super::Arguments;
 use crate::connect::brokers;
@@ -76,9 +76,9 @@ struct Target {
 }
 
 impl Setup {
-    pub(super) fn new(arguments: &Arguments, conventions: Conventions) -> anyhow::Result<Self> {
-        let source = Address::parse_with(conventions, &arguments.source, SOURCE_PASSWORD, variable).context("invalid source")?;
-        let target = Target::new(arguments, conventions).context("invalid target")?;
+    pub(super) fn new(arguments: &Arguments) -> anyhow::Result<Self> {
+        let source = Address::parse(&arguments.source, SOURCE_PASSWORD, variable).context("invalid source")?;
+        let target = Target::new(arguments).context("invalid target")?;
         let route = format!("{source} to {}", target.shown);
         let name = arguments.name.clone().unwrap_or_else(|| default_name(source.database(), &route));
         ensure!((1..=63).contains(&name.len()) && name.chars().all(is_name_character), "--name takes up to 63 of a-z, 0-9 and _");
@@ -113,10 +113,10 @@ impl Setup {
 }
 
 impl Target {
-    fn new(arguments: &Arguments, conventions: Conventions) -> anyhow::Result<Self> {
+    fn new(arguments: &Arguments) -> anyhow::Result<Self> {
         if Address::is_database(&arguments.target) {
             ensure!(arguments.interval.is_none(), "--interval is for Iceberg tables; a database gets each change at once");
-            let address = Address::parse_with(conventions, &arguments.target, TARGET_PASSWORD, variable)?;
+            let address = Address::parse(&arguments.target, TARGET_PASSWORD, variable)?;
             return Ok(Self { shown: address.to_string(), options: address.sink_options(), database: Some(address), directory: None });
         }
         let text = arguments.target.strip_prefix("file://").unwrap_or(&arguments.target).trim_end_matches('/');

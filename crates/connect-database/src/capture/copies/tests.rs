@@ -1,3 +1,5 @@
+use milena_connect_api::Json;
+
 use super::*;
 use crate::capture::mapping::Mapping;
 use crate::capture::tests::table;
@@ -129,29 +131,12 @@ const SINCE_0_7: &str = r#"{"newest":7,"is_complete":false,"tables":{}}"#;
 /// What a release before 0.8.0 has stored for a copied table.
 fn released(table: &Table) -> Json {
     let mut stored = serde_json::to_value(copied(table).store()).unwrap();
-    stored.as_object_mut().unwrap().remove("lists_excluded");
     stored["outlines"][0][1].as_object_mut().unwrap().remove("kept_forms");
     stored
 }
 
 fn restart(stored: Json, definitions: Option<&str>) -> Copies {
-    let mut stored: StoredCopies = serde_json::from_value(stored).unwrap();
-    stored.upgrade(definitions);
-    Copies::restore(stored, Some(DELAY))
-}
-
-#[test]
-fn a_connector_keeps_the_place_of_its_excluded_columns() {
-    let mut of_mysql = released(&keyed());
-    assert!(!restart(of_mysql.clone(), None).lists_excluded);
-    of_mysql["has_followed_cascades"] = true.into();
-    assert!(restart(of_mysql, None).lists_excluded);
-    for (definitions, expected) in [(OF_0_6, false), (SINCE_0_7, true)] {
-        let mut upgraded = restart(released(&keyed()), Some(definitions));
-        assert_eq!(upgraded.lists_excluded, expected);
-        upgraded.start_over();
-        assert_eq!(restart(serde_json::to_value(upgraded.store()).unwrap(), Some(SINCE_0_7)).lists_excluded, expected);
-    }
+    Copies::restore(crate::migration::complete_copies(serde_json::from_value(stored).unwrap(), definitions), Some(DELAY))
 }
 
 #[test]

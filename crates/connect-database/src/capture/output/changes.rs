@@ -3,7 +3,7 @@
 use milena_connect_api::support::wall_clock_ms;
 use milena_connect_api::{Data, Header, Record, Result, Schema, Struct, Type, Value};
 
-use super::{LOG_TARGET, Origin, Output, size};
+use super::{Origin, Output, size};
 use crate::capture::Position;
 use crate::capture::outline::Fit;
 use crate::capture::progress::Replay;
@@ -110,7 +110,8 @@ impl<P: Position> Output<P> {
     /// Adds a DDL statement to the topic that has the name of the prefix.
     pub(crate) fn schema_change(&mut self, statement: &str, origin: Origin) -> Result<()> {
         let (text, connector) = (Schema::new(Type::String), self.source.connector());
-        let named = |schema, part: &str| self.settings.named(schema, &format!("io.debezium.connector.{connector}.SchemaChange{part}"));
+        let named =
+            |schema, part: &str| crate::capture::source::named(schema, &format!("io.debezium.connector.{connector}.SchemaChange{part}"));
         let database = Value::from(origin.database.as_str());
         let key = Struct::new(named(Schema::structure([("databaseName", text.clone())]), "Key"), vec![database.clone()])?;
         let source = self.source_block(origin)?;
@@ -133,12 +134,12 @@ impl<P: Position> Output<P> {
         origin: Origin,
     ) -> Result<()> {
         self.claim_topic(table)?;
-        let (source, legacy) = (self.source_block(origin)?, self.settings.modes.is_legacy());
+        let source = self.source_block(origin)?;
         let bytes = before.iter().chain(&after).flatten().map(size).sum();
         // A key with invented values would belong to another row.
         let is_unidentified = operation == "d" && before.as_ref().is_some_and(|row| table.lacks_key(row));
         if is_unidentified {
-            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), "delete_without_key");
+            tracing::warn!(table = ?table.name.to_string(), "delete_without_key");
         }
         let key = |row: &Option<Row>| row.as_ref().filter(|_| !is_unidentified).map_or(Ok(Data::default()), |row| table.key(row));
         let (old_key, new_key) = (key(&before)?, key(&after)?);
@@ -155,18 +156,14 @@ impl<P: Position> Output<P> {
         if sends_delete {
             let (block, header) = (self.transaction_block(&table.name)?, Some(("__debezium.newkey", &new_key)));
             records.push(record(table.envelope("d", [deleted, None], source.clone(), block)?, &old_key, header));
-            if self.settings.tombstones && !is_unidentified && (table.has_record_key() || !legacy) {
-                records.push(record(Data::default(), &old_key, header.filter(|_| !legacy)));
+            if self.settings.tombstones && !is_unidentified {
+                records.push(record(Data::default(), &old_key, header));
             }
         }
         if sends_row {
             let (block, operation) = (self.transaction_block(&table.name)?, if has_new_key { "c" } else { operation });
             let value = table.envelope(operation, [before, after], source, block)?;
-            let mut row = record(value, &new_key, Some(("__debezium.oldkey", &old_key)));
-            if operation == "t" {
-                row.headers.extend(table.excluded.clone());
-            }
-            records.push(row);
+            records.push(record(value, &new_key, Some(("__debezium.oldkey", &old_key))));
         }
         self.push_rows(records, bytes);
         Ok(())

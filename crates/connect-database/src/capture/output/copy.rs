@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use milena_connect_api::{Error, Record, Result, Value};
 
-use super::{LOG_TARGET, Origin, Output, size};
+use super::{Origin, Output, size};
 use crate::capture::Position;
 use crate::capture::source::remark;
 use crate::capture::table::{Row, Table};
@@ -29,7 +29,7 @@ impl<P: Position> Output<P> {
         // A transaction must not stay open while the server sorts this table.
         self.flush().await?;
         self.next_mark = match () {
-            () if self.settings.modes.is_legacy() || self.progress().has_started(&table.name) => "true",
+            () if self.progress().has_started(&table.name) => "true",
             () if self.progress().is_new() => "first",
             () => "first_in_data_collection",
         };
@@ -50,11 +50,11 @@ impl<P: Position> Output<P> {
         }
         if table.is_unordered_outbox && self.progress().is_keyed() {
             let remedy = "give the table an auto-increment primary key, or start the connector before the first event is written";
-            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), remedy, "outbox_backlog_unordered");
+            tracing::warn!(table = ?table.name.to_string(), remedy, "outbox_backlog_unordered");
         }
         if self.settings.exactly_once && !self.progress().is_keyed() {
             let limit = "producer.override.transaction.timeout.ms";
-            tracing::warn!(target: LOG_TARGET, table = ?table.name.to_string(), limit, "snapshot_table_needs_one_transaction");
+            tracing::warn!(table = ?table.name.to_string(), limit, "snapshot_table_needs_one_transaction");
         }
         self.copied_rows = Some(0);
         Ok(true)
@@ -102,8 +102,8 @@ impl<P: Position> Output<P> {
         }
         self.settings.copies().on_completed(&table.name);
         let rows = self.copied_rows.take();
-        tracing::info!(target: LOG_TARGET, table = ?table.name.to_string(), rows, "snapshot_table_copied");
-        if let Some(last) = self.records.last_mut().filter(|_| !self.settings.modes.is_legacy()) {
+        tracing::info!(table = ?table.name.to_string(), rows, "snapshot_table_copied");
+        if let Some(last) = self.records.last_mut() {
             remark(last, &["true", "first_in_data_collection"], "last_in_data_collection").expect("one text replaces another");
         }
         self.progress().leave();

@@ -17,7 +17,7 @@ use milena_connect_api::{Error, ErrorKind, Record, Result, Value};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{LOG_TARGET, Origin, Output, size};
+use super::{Origin, Output, size};
 use crate::capture::Position;
 use crate::capture::outline::Fit;
 use crate::capture::signal::{Ordering, Request, Signal};
@@ -135,7 +135,7 @@ impl<P: Position> Output<P> {
             self.agenda.pending.pop_front();
             let current = self.agenda.requests.front().cloned();
             match self.agenda.apply(&signal, &captured, self.settings.has_ordered_topics()) {
-                Ok(()) => tracing::info!(target: LOG_TARGET, id = ?signal.id, kind = ?signal.kind, "signal_applied"),
+                Ok(()) => tracing::info!(id = ?signal.id, kind = ?signal.kind, "signal_applied"),
                 Err(error) => self.report(&signal.id, &error),
             }
             if !self.settings.repairs {
@@ -230,7 +230,7 @@ impl<P: Position> Output<P> {
             }
             Fit::Extended => self.settings.copies().suspect(&table.name),
         }
-        let source = self.source.build(self.incremental_mark(), origin)?;
+        let source = self.source.build("incremental", origin)?;
         let bytes = rows.iter().flatten().flatten().map(size).sum();
         let record = |row: Row| {
             let key = table.key(&row)?;
@@ -262,7 +262,7 @@ impl<P: Position> Output<P> {
     }
 
     fn report(&self, id: &str, error: &Error) {
-        tracing::error!(target: LOG_TARGET, id = ?format!("{id:.200}"), error = ?error.to_string(), "signal_rejected");
+        tracing::error!(id = ?format!("{id:.200}"), error = ?error.to_string(), "signal_rejected");
         self.settings.metrics.signals_failed.add(1);
     }
 }

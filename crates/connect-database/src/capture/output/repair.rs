@@ -10,12 +10,11 @@ use milena_connect_api::support::RepairMark;
 use milena_connect_api::{Error, ErrorKind, Record, Result, Value};
 use tokio::time::Instant;
 
-use super::{LOG_TARGET, Origin, Output, size};
+use super::{Origin, Output, size};
 use crate::capture::Position;
 use crate::capture::outline::Fit;
 use crate::capture::signal::Request;
 use crate::capture::table::{Row, Table, TableName};
-use crate::faithful::ATOMIC;
 
 const PLANNING_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -120,20 +119,15 @@ impl<P: Position> Output<P> {
             self.commit().await?;
             self.settings.copies().on_columns_sent(table);
         }
-        let value = table.envelope("t", [None, None], self.source.build(self.incremental_mark(), origin)?, Value::Null)?;
+        let value = table.envelope("t", [None, None], self.source.build("incremental", origin)?, Value::Null)?;
         let mut record = Record::new(table.topic.clone(), value);
-        record.headers.extend(table.excluded.clone());
         self.settings.copies().on_begun(&table.name, true);
-        if self.settings.repairs && self.settings.config.flag(ATOMIC.name) && self.settings.copies().is_copying(&table.name) {
+        if self.settings.repairs && self.settings.copies().is_copying(&table.name) {
             self.settings.copies().on_staged(&table.name);
             record.headers.push(RepairMark::Begin.header());
         }
         self.push_rows([record], 0);
         Ok(())
-    }
-
-    pub(super) fn incremental_mark(&self) -> &'static str {
-        if self.settings.modes.is_legacy() { "true" } else { "incremental" }
     }
 
     /// Adds a row of a table without a key. After a restart, the table starts over, so the offset has no progress.
@@ -143,7 +137,7 @@ impl<P: Position> Output<P> {
         }
         let key = table.key(&row)?;
         let bytes = row.iter().map(size).sum();
-        let value = table.envelope("r", [None, Some(row)], self.source.build(self.incremental_mark(), origin.clone())?, Value::Null)?;
+        let value = table.envelope("r", [None, Some(row)], self.source.build("incremental", origin.clone())?, Value::Null)?;
         self.push_rows([Record::new(table.topic.clone(), value).with_key(key)], bytes);
         self.settings.metrics.snapshot_rows.add(1);
         Ok(())
@@ -155,12 +149,12 @@ impl<P: Position> Output<P> {
             self.end_staging(table, RepairMark::Publish);
         }
         self.commit_at = Instant::now();
-        tracing::info!(target: LOG_TARGET, table = ?table.to_string(), "incremental_snapshot_completed");
+        tracing::info!(table = ?table.to_string(), "incremental_snapshot_completed");
     }
 
     /// `is_unreadable` tells that a row was the cause.
     pub(in crate::capture) fn on_failed(&mut self, table: &TableName, error: &Error, is_unreadable: bool) {
-        tracing::error!(target: LOG_TARGET, table = ?table.to_string(), error = ?error.to_string(), "incremental_snapshot_failed");
+        tracing::error!(table = ?table.to_string(), error = ?error.to_string(), "incremental_snapshot_failed");
         self.settings.metrics.signals_failed.add(1);
         let cause = if is_unreadable { format!("{}; correct that row in the source", error.problem()) } else { error.to_string() };
         self.settings.copies().on_failed(table, cause, is_unreadable);

@@ -12,7 +12,6 @@ use super::replacement::alter;
 use super::staging::{retired_of, stage_of};
 use super::{Table, Tables};
 use crate::quoting;
-use crate::sink::LOG_TARGET;
 use crate::sink::column::{Column, Generation};
 use crate::sink::connection::Connection;
 use crate::sink::ledger::{Entry, Layout};
@@ -82,7 +81,7 @@ impl Tables {
         let rest = started.elapsed() * REST_FACTOR;
         match published {
             Ok(()) => {
-                tracing::info!(target: LOG_TARGET, %table, "sink_repair_published");
+                tracing::info!(%table, "sink_repair_published");
                 [table.unquoted(), stage_of(table).unquoted()].iter().for_each(|name| self.outdated.remove(name));
                 Ok(())
             }

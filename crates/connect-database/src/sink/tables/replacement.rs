@@ -3,7 +3,6 @@
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::{Table, Tables};
-use crate::sink::LOG_TARGET;
 use crate::sink::connection::Connection;
 use crate::sink::ledger::Layout;
 use crate::sink::locks;
@@ -135,13 +134,13 @@ pub(super) async fn create_schema(connection: &mut Connection, table: &Target) -
 
 pub(super) async fn define(connection: &mut Connection, statement: &str) -> Result<()> {
     connection.define(statement).await?;
-    tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+    tracing::info!(?statement, "sink_table_changed");
     Ok(())
 }
 
 /// The same for DDL that locks `table`, which gives way to the table's readers.
 pub(super) async fn alter(connection: &mut Connection, table: &Target, statement: &str) -> Result<()> {
     connection.define_or_give_way(table, statement).await?;
-    tracing::info!(target: LOG_TARGET, ?statement, "sink_table_changed");
+    tracing::info!(?statement, "sink_table_changed");
     Ok(())
 }

@@ -8,7 +8,6 @@ use super::replacement::alter;
 use super::staging::is_retyped;
 use crate::capture::mapping::names;
 use crate::quoting;
-use crate::sink::LOG_TARGET;
 use crate::sink::connection::Connection;
 use crate::sink::ledger::Layout;
 use crate::sink::naming::Target;
@@ -45,7 +44,7 @@ impl Table {
         };
         match alter(connection, &self.name, &statement).await {
             Err(error) if error.kind() != ErrorKind::Retriable => {
-                tracing::warn!(target: LOG_TARGET, table = %self.name, %error, "sink_index_not_created");
+                tracing::warn!(table = %self.name, %error, "sink_index_not_created");
                 Ok(())
             }
             created => created,

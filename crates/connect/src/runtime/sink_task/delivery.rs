@@ -165,7 +165,7 @@ impl SinkTask<'_> {
     async fn replace_sink(&mut self) -> Result<()> {
         self.close().await?;
         self.tainted = true;
-        self.sink = self.connector.start(super::task_context(self.context, self.setup, self.version, self.is_legacy)).await?;
+        self.sink = self.connector.start(self.context.task_context(self.setup)).await?;
         self.context.metrics.reported.set(self.sink.metrics());
         let resumed = self.open(&self.consumer.assignment()).await?;
         self.durable.extend(resumed);

@@ -1,4 +1,4 @@
-//! An application that `run upgrade` builds against each release and against this tree: `upgrade BOOTSTRAP STATE MODE`.
+//! An application that `run upgrade` builds against the previous release and against this tree: `upgrade BOOTSTRAP STATE MODE`.
 //!
 //! In the mode `slow` it leaves a backlog in its repartition topic, and `edited` adds a filter to an unrelated branch.
 

@@ -63,11 +63,6 @@ pub use test_driver::TestDriver;
 pub use topology::Topology;
 pub use window::{JoinWindows, SessionWindows, TimeWindowed, Windowed, Windows};
 
-/// Locks `mutex`. No lock is held while application code runs, so poisoning would only repeat a panic of this crate.
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-}
-
 /// Compiles and runs the guide's examples.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/manual/streams.md")]

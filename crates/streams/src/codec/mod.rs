@@ -76,9 +76,7 @@ impl<T> DerefMut for Json<T> {
 
 impl<T: Serialize + DeserializeOwned + Clone + 'static> Codec for Json<T> {
     fn encode(&self, out: &mut Vec<u8>) -> Result<(), BoxError> {
-        // The two libraries were released with different words for this error, and applications' tests match them.
-        let reworded = |error: milena_client::Error| error.to_string().replace("JSON has no number", "JSON cannot represent the number");
-        out.extend(milena_client::json::to_vec(&self.0).map_err(reworded)?);
+        out.extend(milena_client::json::to_vec(&self.0)?);
         Ok(())
     }
 
@@ -268,7 +266,7 @@ mod tests {
         }
         let nested = |single, double| Json(Nested::Fields { values: [("k".to_owned(), (single, vec![1.0, double]))].into() });
         for value in [nested(Some(f32::NAN), 0.0), nested(None, f64::INFINITY), nested(Some(0.0), f64::NEG_INFINITY)] {
-            assert!(encode(&value).unwrap_err().to_string().contains("JSON cannot represent the number"));
+            assert!(encode(&value).unwrap_err().to_string().contains("JSON has no number"));
         }
         assert_eq!(&*encode(&nested(None, 2.5)).unwrap().unwrap(), br#"{"Fields":{"values":{"k":[null,[1.0,2.5]]}}}"#);
         check(Json((u128::MAX, ())), Some(b"[340282366920938463463374607431768211455,null]"));

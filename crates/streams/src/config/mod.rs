@@ -48,7 +48,7 @@ const PROPERTIES: &[Property<StreamsConfig>] = &[
     ("milena.abandon.topics", |c, v| text(v).map(|v| c.abandoned_topics = v.split(',').map(|topic| topic.trim().to_owned()).collect())),
     ("milena.late.records", |c, v| choice(v, &[("skip", true), ("fail", false)]).map(|skips| c.fails_late_records = !skips)),
     ("milena.late.records.topic", |c, v| text(v).map(|v| c.late_topic = Some(v).filter(|topic| !topic.is_empty()))),
-    ("milena.watermarks", |c, v| property::boolean(v).map(|v| c.watermarks = Some(v))),
+    ("milena.watermarks", |c, v| property::boolean(v).map(|v| c.has_watermarks = v)),
     ("milena.watermark.idle.ms", |c, v| capped_millis(v).map(|v| c.watermark_idle = v)),
     ("milena.watermark.max.wait.ms", |c, v| capped_millis(v).map(|v| c.watermark_max_wait = v)),
     ("milena.repartitioned.stores", |c, v| text(v).map(|v| c.repartitioned_stores = v.split(',').map(|it| it.trim().to_owned()).collect())),
@@ -103,9 +103,9 @@ pub struct StreamsConfig {
     pub(crate) fails_late_records: bool,
     /// Where late records are copied.
     pub(crate) late_topic: Option<String>,
-    /// While it is unset, `max_task_idle` also governs watermarks, as it did in release 0.4.0.
-    watermarks: Option<bool>,
-    watermark_idle: Duration,
+    pub(crate) has_watermarks: bool,
+    /// How long an input partition must have had no new record before watermarks ignore it.
+    pub(crate) watermark_idle: Duration,
     watermark_max_wait: Duration,
     pub(crate) replication_factor: i16,
     pub(crate) acceptable_recovery_lag: i64,
@@ -156,7 +156,7 @@ impl StreamsConfig {
             on_processing_error: ErrorHandler::Fail,
             fails_late_records: false,
             late_topic: None,
-            watermarks: None,
+            has_watermarks: true,
             watermark_idle: Duration::from_secs(1),
             watermark_max_wait: Duration::from_secs(60),
             replication_factor: -1,
@@ -256,11 +256,8 @@ impl StreamsConfig {
     }
 
     /// `milena.watermarks`: whether tasks sort repartitioned records by event time. Default: they do.
-    ///
-    /// Once it is set, `max.task.idle.ms` has only Kafka's meaning. Otherwise -1 also turns watermarks off, and a longer time also raises
-    /// `milena.watermark.idle.ms`.
     pub fn watermarks(self, are_used: bool) -> Self {
-        Self { watermarks: Some(are_used), ..self }
+        Self { has_watermarks: are_used, ..self }
     }
 
     /// Replaces the system time of tasks and watermarks, for this crate's tests.
@@ -316,7 +313,7 @@ impl StreamsConfig {
                 "repartitioning needs the default partitioner; remove partitioner, partitioner.class and partitioner.ignore.keys".into(),
             ),
             (
-                self.explicit_names && topics.iter().any(|topic| topic.numbered_name.is_some()),
+                self.explicit_names && topics.iter().any(|topic| topic.is_named_after_join),
                 "ensure.explicit.internal.resource.naming is set; call `repartition` between a change of keys and a join with a table"
                     .into(),
             ),
@@ -337,24 +334,6 @@ impl StreamsConfig {
         of_errors.chain(&self.late_topic)
     }
 
-    pub(crate) fn has_watermarks(&self) -> bool {
-        self.watermarks.unwrap_or(self.max_task_idle.is_some())
-    }
-
-    /// How long an input partition must have had no new record before watermarks ignore it.
-    pub(crate) fn watermark_idle(&self) -> Duration {
-        self.watermark_idle.max(self.max_task_idle.filter(|_| self.watermarks.is_none()).unwrap_or_default())
-    }
-
-    /// What `max.task.idle.ms` does to watermarks, because `milena.watermarks` is unset.
-    pub(crate) fn effect_of_task_idle(&self) -> Option<&'static str> {
-        match self.watermarks {
-            None if !self.has_watermarks() => Some("it turns watermarks off"),
-            None if self.watermark_idle() > self.watermark_idle => Some("it raises milena.watermark.idle.ms to the same time"),
-            None | Some(_) => None,
-        }
-    }
-
     /// The system time, in milliseconds since 1970.
     pub(crate) fn wall_clock(&self) -> i64 {
         self.simulated_clock.as_ref().map_or_else(crate::runtime::wall_clock, |clock| clock.now())
@@ -362,7 +341,7 @@ impl StreamsConfig {
 
     /// How long a record waits for input that has not been written yet.
     pub(crate) fn watermark_max_wait(&self) -> Duration {
-        self.watermark_max_wait.max(self.watermark_idle())
+        self.watermark_max_wait.max(self.watermark_idle)
     }
 
     /// The commit interval.
@@ -549,14 +528,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_idle_time_of_tasks_governs_watermarks_only_until_they_are_set() {
-        let effects = |task_idle: &str, watermarks: Option<&str>| {
+    fn the_idle_time_of_tasks_does_not_govern_watermarks() {
+        for task_idle in ["-1", "5000"] {
             let config = StreamsConfig::new("a", "").set("max.task.idle.ms", task_idle).unwrap();
-            let config = watermarks.into_iter().fold(config, |config, value| config.set("milena.watermarks", value).unwrap());
-            (config.has_watermarks(), config.watermark_idle().as_secs(), config.effect_of_task_idle().is_some())
-        };
-        assert_eq!(["0", "-1", "5000"].map(|idle| effects(idle, None)), [(true, 1, false), (false, 1, true), (true, 5, true)]);
-        assert_eq!(["0", "-1", "5000"].map(|idle| effects(idle, Some("true"))), [(true, 1, false); 3]);
-        assert_eq!(["0", "-1", "5000"].map(|idle| effects(idle, Some("false"))), [(false, 1, false); 3]);
+            assert_eq!((config.has_watermarks, config.watermark_idle.as_secs()), (true, 1), "{task_idle}");
+        }
     }
 }

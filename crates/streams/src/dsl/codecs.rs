@@ -4,6 +4,8 @@ use std::any::{TypeId, type_name};
 use std::fmt;
 use std::sync::Arc;
 
+use milena_support::lock;
+
 use super::plan::Stream;
 use super::typed::Timestamps;
 use super::{GlobalKTable, KStream, KTable, Materialized, StreamsBuilder, table_of};
@@ -11,7 +13,7 @@ use crate::codec::{Nullable, decode_with, encode, encode_with, transcoder};
 use crate::operator::{Change, Context, Partitioner, Source, stateless};
 use crate::task::Incoming;
 use crate::topology::{InternalCodec, Normalize, Topic, TopicKind};
-use crate::{Codec, CodecContext, Plain, Result, TopicCodec, lock};
+use crate::{Codec, CodecContext, Plain, Result, TopicCodec};
 
 /// How an input topic is read: the codecs of its keys and values, and its event time.
 #[must_use]

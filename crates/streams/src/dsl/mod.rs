@@ -19,6 +19,8 @@ use std::time::Duration;
 pub use self::asynchronous::AsyncLimits;
 pub use self::codecs::Consumed;
 pub use self::grouped::{CogroupedStream, KGroupedStream, SessionWindowedStream, WindowedStream};
+use milena_support::lock;
+
 use self::plan::Builder;
 pub use self::stream::KStream;
 pub use self::table::{GlobalKTable, KGroupedTable, KTable};
@@ -26,7 +28,7 @@ use self::typed::Timestamps;
 use crate::store::Layout;
 use crate::topology::{GlobalSpec, Normalize, TopicKind};
 use crate::window::millis;
-use crate::{Codec, Result, Topology, lock};
+use crate::{Codec, Result, Topology};
 
 /// Builds a [`Topology`]. Streams and tables are handles into it: using one twice sends its records to both uses.
 ///

@@ -3,7 +3,10 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
+use milena_support::lock;
+
 use super::Materialized;
+use crate::JoinWindows;
 use crate::operator::aggregate::{Adder, Aggregate, Windowing};
 use crate::operator::stream_join::{self, Emit, StreamJoin};
 use crate::operator::suppress::{self, Since, Suppress};
@@ -14,7 +17,6 @@ use crate::topology::{
     Graph, NodeId, NodeKind, Normalize, OperatorFactory, SourceFactory, StoreId, StoreSpec, TableInput, TableJoin, TopicId, TopicKind,
     WindowedAggregation, name_problem,
 };
-use crate::{JoinWindows, lock};
 
 /// Leaves room for the application ID and the suffixes in topic and keyspace names.
 const MAX_STORE_NAME: usize = 200;
@@ -185,7 +187,7 @@ impl Stream {
         filtered.through(&format!("{name}-repartition"), None, partitioner)
     }
 
-    /// Repartitions the encoded records for a join with `table`. It takes a number, which named its topic in earlier releases.
+    /// Repartitions the encoded records for a join with `table`. It takes a number, because later generated names count it.
     pub(super) fn by_key_for(&self, table: &Table, partitioner: Partitioner, keep_null_keys: bool) -> Self {
         let repartitioned = self.by_key(&self.generate_name("KSTREAM-JOIN"), partitioner, keep_null_keys);
         table.changes.builder.assert_same(&self.builder);

@@ -85,7 +85,6 @@ impl ActiveTask {
         task: Task,
         (lease, retention): (Lease, Retention),
         partitions: &BTreeMap<TopicPartition, Option<CommittedOffset>>,
-        sorts: bool,
     ) -> Result<Self> {
         let graph = &instance.environment.graph;
         let metadata = || partitions.values().flatten().map(|committed| committed.metadata.as_str());
@@ -94,6 +93,7 @@ impl ActiveTask {
             progress.restore(&task);
             closed = closed.max(progress.closed);
         }
+        let sorts = instance.watermarks.is_enabled;
         task.clocks.is_stamping.set(sorts);
         task.start(usage::latest_stream_time(metadata()).unwrap_or(-1), instance.environment.config.wall_clock())?;
         task.close_windows(closed)?;
@@ -130,14 +130,8 @@ impl ActiveTask {
             has_reported_overtaking: false,
             _lease: lease,
         };
-        active.allow_sorting(sorts);
+        active.queues.iter_mut().for_each(|queue| queue.allow_sorting(sorts));
         Ok(active)
-    }
-
-    /// Sets whether the group uses watermarks (M4).
-    pub(super) fn allow_sorting(&mut self, sorts: bool) {
-        self.task.clocks.is_stamping.set(sorts);
-        self.queues.iter_mut().for_each(|queue| queue.allow_sorting(sorts));
     }
 
     /// Queues records of one partition.

@@ -61,8 +61,7 @@ impl Replica {
             }
             is_behind |= next < ends[partition];
         }
-        // Earlier releases noted no time. The latest event time is close to that of the last write, or earlier.
-        let current_at = if checkpoint.current_at > 0 { checkpoint.current_at } else { checkpoint.max_timestamp };
+        let current_at = super::migration::current_at(&checkpoint);
         let is_stale = is_behind && tombstones::may_be_gone(admin, &instance.environment.topics[self.topic], current_at).await?;
         Ok(is_stale.then_some("compaction may have removed deletions that it has not read"))
     }

@@ -30,11 +30,10 @@ const DELETE_BEFORE_RETURN: &str = "its changelog is kept, but misses the input 
 const DELETE_WITH_CHANGELOG: &str =
     "it only fed a store that the topology no longer has, so its remaining records are not processed; delete it with that changelog";
 
-/// Adopts the topics of earlier releases, and fails if the topology abandons records or state, or moves the keys of a store.
-pub(super) async fn check(admin: &Admin, environment: &mut Environment, directory: &StateDirectory) -> Result<()> {
+/// Fails if the topology abandons records or state, or moves the keys of a store.
+pub(super) async fn check(admin: &Admin, environment: &Environment, directory: &StateDirectory) -> Result<()> {
     let existing: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
-    let blocking = adopt_numbered_topics(admin, environment, &existing).await?;
-    let (environment, application) = (&*environment, environment.config.application_id.as_str());
+    let application = environment.config.application_id.as_str();
     let unused = unused_topics(environment, &existing);
     if unused.is_empty() && environment.graph.stores.iter().all(|store| store.changelog.is_none()) {
         return Ok(());
@@ -52,7 +51,7 @@ pub(super) async fn check(admin: &Admin, environment: &mut Environment, director
     let local_stores = directory.unknown_stores();
     let groups: Vec<String> = admin.list_groups().await?.into_iter().map(|group| format!("{}-", group.id)).collect();
     let wait = if creates_topic(environment, &existing, false) { REBALANCE_TIMEOUT } else { Duration::ZERO };
-    let assigned = assigned_topics(admin, application, &[], wait).await?;
+    let assigned = assigned_topics(admin, application, wait).await?;
     let has_new_topic = creates_topic(environment, &existing, true) || creates_topic(environment, &existing, false);
     let mut problems = Vec::new();
     let mut advice_by_topic = BTreeMap::new();
@@ -85,7 +84,7 @@ pub(super) async fn check(admin: &Admin, environment: &mut Environment, director
         }
     }
     if !problems.is_empty() {
-        return Err(refusal(application, &problems, &blocking));
+        return Err(refusal(application, &problems));
     }
     // The advice holds only once this topology runs.
     advice_by_topic.into_iter().for_each(|(topic, advice)| tracing::warn!(topic, advice, "internal_topic_unused"));
@@ -104,20 +103,12 @@ fn feeds_dropped_store(
     unused.contains(&changelog) || !environment.topics.contains(&changelog) && usage::inputs_of(&changelog, recorded).contains(&topic)
 }
 
-/// `blocking` comes from [`adopt_numbered_topics`].
-fn refusal(application: &str, problems: &[String], blocking: &[String]) -> Error {
-    let mut message = format!(
+fn refusal(application: &str, problems: &[String]) -> Error {
+    let message = format!(
         "the topology no longer uses internal topics of application {application}: {}. To give up what a topic holds, delete it, or name \
          it in StreamsConfig::abandon_topic or milena.abandon.topics",
         problems.join("; ")
     );
-    if !blocking.is_empty() {
-        message += &format!(
-            ". The numbered topics of release 0.1 cannot be kept, because the group also has offsets in {}. If the topology is unchanged \
-             and an earlier edit left those offsets behind, give up only that",
-            blocking.join(", ")
-        );
-    }
     Error::new(ErrorKind::Topology, message)
 }
 
@@ -168,53 +159,14 @@ async fn check_stores(
     Ok(())
 }
 
-/// Keeps using the topics that release 0.1 named by position. It takes all or none: if a number is missing, or the group has read one
-/// that the topology lacks, an edit may have shifted them, and a topic may hold the records of another join. Running instances that
-/// read exactly the topology's numbers prove that edit to be an earlier one.
-///
-/// Returns the topics that prevented the adoption, if abandoning them would allow it.
-async fn adopt_numbered_topics(admin: &Admin, environment: &mut Environment, existing: &BTreeSet<String>) -> Result<Vec<String>> {
-    let (application, abandoned) = (&environment.config.application_id, &environment.config.abandoned_topics);
-    let specs = environment.graph.topics.iter().enumerate();
-    let numbered =
-        BTreeMap::from_iter(specs.filter_map(|(id, spec)| Some((format!("{application}-{}", spec.numbered_name.as_ref()?), id))));
-    let (names, prefix) = (&mut environment.topics, format!("{application}-KSTREAM-JOIN-"));
-    let is_available = |topic: &String| existing.contains(topic) && !names.contains(topic);
-    if numbered.is_empty()
-        || numbered.iter().any(|(topic, id)| !is_available(topic) || abandoned.contains(topic) || existing.contains(&names[*id]))
-    {
-        return Ok(Vec::new());
-    }
-    let is_numbered = |topic: &String| topic.starts_with(&prefix) && is_available(topic);
-    let mut others = BTreeSet::from_iter(admin.list_group_offsets(application).await?.keys().map(|partition| partition.topic().to_owned()));
-    others.retain(|topic| is_numbered(topic) && !numbered.contains_key(topic));
-    if !others.is_empty() {
-        let mut assigned = assigned_topics(admin, application, &Vec::from_iter(numbered.keys()), REBALANCE_TIMEOUT).await?;
-        assigned.retain(is_numbered);
-        if !assigned.is_disjoint(&others) {
-            return Ok(Vec::new());
-        }
-        others.retain(|topic| !abandoned.contains(topic));
-        if !others.is_empty() && !assigned.iter().eq(numbered.keys()) {
-            return Ok(Vec::from_iter(others));
-        }
-    }
-    let advice = "these topics are matched to joins by position; if joins were reordered, their unprocessed records reach the wrong join";
-    tracing::warn!(topics = ?Vec::from_iter(numbered.keys()), advice, "numbered_topics_adopted");
-    numbered.into_iter().for_each(|(topic, id)| names[id] = topic);
-    Ok(Vec::new())
-}
-
-/// The topics that running instances read. A broker shows no assignments during a rebalance, and a task that moves has no owner between
-/// two of them. This therefore waits up to `wait` for a group that is empty, or stable with all `expected` topics.
-async fn assigned_topics(admin: &Admin, application: &str, expected: &[&String], wait: Duration) -> Result<BTreeSet<String>> {
+/// The topics that running instances read. A broker shows no assignments during a rebalance, so this waits up to `wait` for its end.
+async fn assigned_topics(admin: &Admin, application: &str, wait: Duration) -> Result<BTreeSet<String>> {
     let deadline = Instant::now() + wait;
     loop {
         let group = admin.describe_group(application).await?;
         let partitions = group.members.iter().flat_map(|member| &member.assignment);
         let assigned = BTreeSet::from_iter(partitions.map(|partition| partition.topic().to_owned()));
-        let is_settled = !group.state.ends_with("Rebalance") && expected.iter().all(|topic| assigned.contains(*topic));
-        if group.members.is_empty() || is_settled || Instant::now() >= deadline {
+        if group.members.is_empty() || !group.state.ends_with("Rebalance") || Instant::now() >= deadline {
             return Ok(assigned);
         }
         tokio::time::sleep(POLL_TIMEOUT).await;

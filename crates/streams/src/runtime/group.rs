@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use milena_client::{AssignorMember, CustomAssignor, MemberAssignment, TopicPartition};
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 
 use super::Instance;
 use super::assignor::{Group, Share};
-use crate::lock;
 use crate::task::TaskId;
 use crate::topology::{Subtopology, TopicId};
 
@@ -32,26 +32,22 @@ struct Report {
     positions: Vec<(TaskId, i64)>,
     /// A coordinator starts no rebalance for a member that rejoins with unchanged data.
     join: u64,
-    /// Whether the member knows watermarks. Earlier releases omit this and the next field.
-    #[serde(default)]
+    /// Always true. A leader of release 0.11.0 gives no task to a member without it.
+    #[serde(skip_deserializing)]
     can_sort: bool,
-    /// Whether the group's offsets may rely on them.
-    #[serde(default)]
-    has_sorted: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Assignment {
     pub(super) share: Share,
     pub(super) hosts: Vec<Host>,
-    /// The tasks whose stores queries expect in the member's instance, in any of its threads. A leader of an earlier release omits them.
-    #[serde(default)]
-    pub(super) local: Option<BTreeSet<TaskId>>,
+    /// The tasks whose stores queries expect in the member's instance, in any of its threads.
+    pub(super) local: BTreeSet<TaskId>,
     /// Why the application cannot go on.
     pub(super) error: Option<String>,
-    /// Whether all members with tasks know watermarks (M4).
-    #[serde(default)]
-    pub(super) sorts: bool,
+    /// True with a share. A member of release 0.11.0 uses no watermarks without it.
+    #[serde(skip_deserializing)]
+    sorts: bool,
 }
 
 /// The tasks of an instance that serves queries.
@@ -126,8 +122,7 @@ impl CustomAssignor for Membership {
         }
         let (process, address) = (directory.process_id.clone(), environment.config.application_server.clone());
         let join = self.joins.fetch_add(1, Ordering::Relaxed);
-        let has_sorted = self.instance.watermarks.has_sorted.load(Ordering::Relaxed);
-        to_json(&Report { process, address, positions: positions.into_iter().collect(), join, can_sort: true, has_sorted })
+        to_json(&Report { process, address, positions: positions.into_iter().collect(), join, can_sort: true })
     }
 
     fn assign(&self, members: &[AssignorMember], partition_counts: &BTreeMap<String, i32>) -> BTreeMap<String, MemberAssignment> {
@@ -150,21 +145,13 @@ impl CustomAssignor for Membership {
                 }
             }
         }
-        if eligible.iter().any(|(_, report)| report.has_sorted) {
-            // An earlier release would process the records after a sorted offset again.
-            for (member, _) in eligible.extract_if(.., |(_, report)| !report.can_sort) {
-                tracing::warn!(member = member.id, "member_runs_earlier_release");
-                blocked.extend(member.owned.iter().filter_map(|partition| self.instance.task_of(partition)));
-            }
-        }
-        let sorts = eligible.iter().all(|(_, report)| report.can_sort);
         let group = self.group(&eligible, &counts);
         let shares = if eligible.is_empty() { Vec::new() } else { group.assign() };
         let local = local_tasks(eligible.iter().map(|(_, report)| report).zip(&shares), &group);
         let hosts = hosts(eligible.iter().map(|(_, report)| report).zip(&shares));
         let encode = |((member, report), share): (&(&AssignorMember, Report), Share)| {
             let partitions = Vec::from_iter(share.active.difference(&blocked).flat_map(|task| self.instance.inputs_of(*task, &counts)));
-            let assignment = Assignment { share, hosts: hosts.clone(), local: local.get(&report.process).cloned(), error: None, sorts };
+            let assignment = Assignment { share, hosts: hosts.clone(), local: local[&report.process].clone(), error: None, sorts: true };
             (member.id.clone(), MemberAssignment::new(partitions, to_json(&assignment)))
         };
         eligible.iter().zip(shares).map(encode).collect()

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, GroupOffset, OffsetSpec, TopicDescription};
 use milena_client::{ErrorCode, TopicPartition};
+use milena_support::lock;
 
 use super::changelogs::offsets;
 use super::contents::{has_stable_records, has_stamped_records};
@@ -16,7 +17,7 @@ use super::{Instance, usage};
 use crate::store::StateDirectory;
 use crate::task::Environment;
 use crate::topology::{Subtopology, TopicId, TopicKind};
-use crate::{Error, ErrorKind, Result, lock};
+use crate::{Error, ErrorKind, Result};
 
 struct Evidence<'a> {
     admin: &'a Admin,

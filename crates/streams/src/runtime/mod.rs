@@ -19,7 +19,7 @@
 //!
 //! Reading order: this file, `topics`, `usage`, `edits`, `losses`, `contents`, `worker`, `active`, `queue`, `ahead`, `arrivals`, `watermark`,
 //! `lookups`, `join_warnings`, `placement`, `merge`, `writer`, `changelogs`, `retention`, `tombstones`, `global`, `group`, `assignor`,
-//! `state`, `queries`.
+//! `state`, `queries`, `migration`.
 
 mod active;
 mod ahead;
@@ -34,6 +34,7 @@ mod join_warnings;
 mod lookups;
 mod losses;
 mod merge;
+mod migration;
 mod placement;
 mod queries;
 mod queue;
@@ -49,12 +50,13 @@ mod writer;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_support::lock;
 use tokio::sync::watch;
 
 pub(crate) use self::global::apply_global;
@@ -68,7 +70,7 @@ use self::watermark::Watermarks;
 use crate::executor::{Background, block_on, cannot_start};
 use crate::store::{Lease, StateDirectory};
 use crate::task::{Environment, caught};
-use crate::{Error, ErrorKind, Metrics, Result, StreamsConfig, Topology, lock};
+use crate::{Error, ErrorKind, Metrics, Result, StreamsConfig, Topology};
 
 /// A running instance of an application.
 ///
@@ -134,15 +136,12 @@ impl Streams {
         topology.warnings().iter().for_each(|warning| tracing::warn!(warning, "operator_has_no_effect"));
         join_warnings::report_unawaited_tables(&environment);
         config.warnings().iter().for_each(|warning| tracing::warn!(warning, "property_ignored"));
-        if let Some(effect) = config.effect_of_task_idle().filter(|_| graph.tracked_topics().next().is_some()) {
-            tracing::warn!(effect, remedy = "set milena.watermarks to true or false", "task_idle_changes_watermarks");
-        }
         let admin = Admin::new(config.admin_config()?)?;
         let (path, specs) = (config.state_dir.join(&config.application_id), graph.stores.clone());
         let opened = tokio::task::spawn_blocking(move || StateDirectory::open(path, specs)).await;
         let directory = opened.map_err(|error| Error::new(ErrorKind::Store, format!("cannot open the state directory: {error}")))??;
         environment.counters.stores_rebuilt.add(usize::from(directory.was_rebuilt));
-        edits::check(&admin, &mut environment, &directory).await?;
+        edits::check(&admin, &environment, &directory).await?;
         let cluster = admin.describe_cluster().await?.id;
         losses::check(&admin, &environment, &directory, &cluster).await?;
         let topics = topics::prepare(&admin, &environment, cluster).await?;
@@ -151,10 +150,6 @@ impl Streams {
         let states = Mutex::new(States::new(environment.config.threads));
         environment.globals.clone_from(&globals.backends);
         let watermarks = Watermarks::new(&environment);
-        if watermarks.is_enabled {
-            let committed = admin.list_group_offsets(&environment.config.application_id).await?;
-            watermarks.has_sorted.store(committed.values().any(|offset| watermark::has_progress(&offset.metadata)), Ordering::Relaxed);
-        }
         let instance = Arc::new(Instance {
             environment: Arc::new(environment),
             topics,

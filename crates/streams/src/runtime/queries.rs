@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use milena_protocol::hash::partition_of_key;
+use milena_support::lock;
 
 use super::group::Host;
 use super::{State, Streams};
@@ -12,7 +13,7 @@ use crate::codec::encode;
 use crate::store::Role;
 use crate::task::TaskId;
 use crate::topology::{Graph, StoreId};
-use crate::{Codec, Error, ErrorKind, LocalStore, Result, lock};
+use crate::{Codec, Error, ErrorKind, LocalStore, Result};
 
 /// Where a key's state is, by the `application.server` of each instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,9 +37,8 @@ pub(super) struct Locations {
 
 impl Locations {
     /// If the leader has not listed the `local` tasks, they are those of the host with this instance's `address`.
-    pub(super) fn new(hosts: Vec<Host>, local: Option<BTreeSet<TaskId>>, address: Option<&String>) -> Self {
-        let of_host = || hosts.iter().find(|host| Some(&host.address) == address).map(|host| host.active.clone());
-        Self { local: local.or_else(of_host).unwrap_or_default(), hosts }
+    pub(super) fn new(hosts: Vec<Host>, local: BTreeSet<TaskId>) -> Self {
+        Self { local, hosts }
     }
 }
 

@@ -4,12 +4,11 @@
 //! so, in the metadata field `kept=HASH:OFFSET,...`. A changelog that starts later has lost records that may still count.
 //! The same check covers key-value stores, which need their changelog from offset 0 unless the operator has accepted a loss.
 
-use std::collections::BTreeMap;
-
 use milena_client::TopicPartition;
-use milena_client::admin::{Admin, ConfigChange, ConfigResource};
+use milena_client::admin::Admin;
 
 use super::changelogs::Changelogs;
+use super::migration::former_limit;
 use super::topics::{option, reset_command};
 use super::usage::{field, hash, latest_stream_time};
 use super::{Instance, wall_clock};
@@ -20,7 +19,6 @@ use crate::window::millis;
 use crate::{Error, ErrorKind, Result};
 
 const KEPT: &str = "kept";
-const RETENTION_MS: &str = "retention.ms";
 
 /// The changelogs of one task's stores.
 #[derive(Default)]
@@ -35,33 +33,6 @@ struct Changelog {
     committed: i64,
     /// Its start, as far as the task knows.
     start: i64,
-}
-
-/// Removes the time limit that earlier releases gave these changelogs. Returns the limits that remain, or may remain.
-pub(super) async fn remove_time_limits(admin: &Admin, environment: &Environment, existing: &[TopicId]) -> BTreeMap<TopicId, i64> {
-    let mut limits = BTreeMap::new();
-    for &topic in existing {
-        let Some(former) = former_limit(environment, topic) else { continue };
-        let name = &environment.topics[topic];
-        let (limit, cause) = match option(admin, name, RETENTION_MS).await {
-            Ok(Some(..0)) => continue,
-            Ok(Some(limit)) if limit == former => {
-                match admin.alter_configs(&ConfigResource::topic(name), &[ConfigChange::set(RETENTION_MS, "-1")]).await {
-                    Ok(()) => {
-                        tracing::info!(topic = name, "changelog_time_limit_removed");
-                        continue;
-                    }
-                    Err(error) => (limit, error.to_string()),
-                }
-            }
-            Ok(limit) => (limit.unwrap_or(former), "this library did not choose its retention".to_owned()),
-            Err(error) => (former, error.to_string()),
-        };
-        let advice = "open windows can expire from it while the application is behind; set its retention.ms to -1";
-        tracing::warn!(topic = name, cause, advice, "changelog_has_time_limit");
-        limits.insert(topic, limit);
-    }
-    limits
 }
 
 /// Warns of the changelogs of key-value stores from which the broker may delete the latest value of a key.
@@ -79,12 +50,6 @@ pub(super) async fn check_policies(admin: &Admin, environment: &Environment, exi
             tracing::warn!(topic = name, policy, advice, "changelog_has_delete_policy");
         }
     }
-}
-
-/// The `retention.ms` that earlier releases set, if `topic` is the changelog of windows or sessions.
-fn former_limit(environment: &Environment, topic: TopicId) -> Option<i64> {
-    let TopicKind::Changelog(store) = environment.graph.topics[topic].kind else { return None };
-    Some(environment.graph.stores[store].layout.retention()? + millis(environment.config.additional_retention))
 }
 
 impl Retention {

@@ -68,7 +68,7 @@ pub(super) async fn prepare(admin: &Admin, environment: &Environment, cluster: S
         topics.ids[topic] = found.id.to_string();
     }
     let existing = Vec::from_iter(existing.into_keys());
-    topics.time_limits = retention::remove_time_limits(admin, environment, &existing).await;
+    topics.time_limits = super::migration::remove_time_limits(admin, environment, &existing).await;
     retention::check_policies(admin, environment, &existing).await;
     for topic in graph.sorted_topics() {
         let writers = graph.subtopologies[graph.writer_of(topic)].task_count(&topics.counts);

@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use fjall::{AbstractTree, Database, Keyspace, Slice};
+use milena_support::lock;
 use serde::{Deserialize, Serialize};
 
 use super::directory::MEMTABLE_BYTES;
 use super::{Layout, MAX_KEY_BYTES, Order, Read, Stamped, TimedKey};
 use crate::codec::concat;
 use crate::runtime::wall_clock;
-use crate::{Error, ErrorKind, Result, lock};
+use crate::{Error, ErrorKind, Result};
 
 const FORMAT: u32 = 1;
 const CHECKPOINT_KEY: &[u8] = &[0];

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use fjall::compaction::Leveled;
 use fjall::config::{BlockSizePolicy, PartitioningPolicy};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use milena_support::lock;
 
 use super::Backend;
 use crate::topology::{StoreId, StoreSpec};
-use crate::{Error, ErrorKind, Result, lock};
+use crate::{Error, ErrorKind, Result};
 
 /// fjall's block cache, shared by all stores.
 const BLOCK_CACHE_BYTES: u64 = 16 << 20;

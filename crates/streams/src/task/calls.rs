@@ -9,13 +9,14 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
+use milena_support::lock;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::caught;
 use crate::topology::NodeId;
-use crate::{AsyncLimits, Error, ErrorKind, Result, lock};
+use crate::{AsyncLimits, Error, ErrorKind, Result};
 
 type Output = Result<Box<dyn Any + Send>>;
 type Call = Pin<Box<dyn Future<Output = Output> + Send>>;

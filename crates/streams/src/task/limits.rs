@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use milena_support::lock;
+
 use super::{Outgoing, Stamp};
 use crate::runtime::wall_clock;
 use crate::topology::TopicId;
-use crate::{Error, ErrorKind, Result, lock};
+use crate::{Error, ErrorKind, Result};
 
 const BATCH_HEADER_BYTES: usize = 61;
 /// The attributes, the timestamp delta and the offset delta of a batch's first record.

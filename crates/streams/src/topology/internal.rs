@@ -81,13 +81,14 @@ impl Graph {
         let hash = XxHash3_128::oneshot(format!("{}/{}", sources.join(","), stores.join(",")).as_bytes()) as u32;
         let prefix: String = stores[0].chars().take(MAX_NAME_PREFIX).collect();
         let spec = &mut self.topics[topic];
-        spec.numbered_name = Some(std::mem::replace(&mut spec.name, format!("{prefix}-join-{hash:08x}")));
+        spec.name = format!("{prefix}-join-{hash:08x}");
+        spec.is_named_after_join = true;
     }
 
     /// Numbers the joins that connect the same topics and stores. Their count is part of each name, so that adding or removing one
     /// renames them all, which startup detects, instead of passing the records of one join to another.
     pub(super) fn complete_generated_names(&mut self) {
-        let stems = Vec::from_iter(self.topics.iter().map(|topic| topic.numbered_name.as_ref().map(|_| topic.name.clone())));
+        let stems = Vec::from_iter(self.topics.iter().map(|topic| topic.is_named_after_join.then(|| topic.name.clone())));
         for (id, stem) in stems.iter().enumerate().filter_map(|(id, stem)| Some((id, stem.as_ref()?))) {
             let count = |stems: &[Option<String>]| stems.iter().flatten().filter(|other| *other == stem).count();
             self.topics[id].name = match count(&stems) {

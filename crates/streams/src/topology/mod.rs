@@ -119,8 +119,8 @@ pub(crate) struct TopicSpec {
     /// For an internal topic, the part after `<application.id>-`.
     pub(crate) name: String,
     pub(crate) kind: TopicKind,
-    /// For a topic with a generated name, the name that earlier releases gave it by its position.
-    pub(crate) numbered_name: Option<String>,
+    /// Whether its name was generated from the join that it feeds.
+    pub(crate) is_named_after_join: bool,
     pub(crate) keys: Field,
     pub(crate) values: Field,
     /// Whether the keys are encoded by a `TopicCodec`, so that their partitions differ from those of their own encoding.
@@ -224,7 +224,7 @@ impl Graph {
         self.topics.push(TopicSpec {
             name: name.to_owned(),
             kind,
-            numbered_name: None,
+            is_named_after_join: false,
             keys,
             values,
             has_key_codec: false,

@@ -23,5 +23,4 @@ mod released_state;
 mod retention;
 mod runtime;
 mod takeover;
-mod upgrade;
 mod watermarks;

@@ -1,17 +1,15 @@
 //! Event-time order after a repartition, with several instances. `model::distribution` covers random topologies.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
-use milena_client::{AssignorMember, Consumer, ConsumerConfig, CustomAssignor, MemberAssignment, ProducerRecord};
+use milena_client::ProducerRecord;
 use milena_protocol::hash::partition_of_key;
 use milena_streams::{
-    BoxError, CodecContext, Consumed, Error, Headers, KStream, Plain, State, Streams, StreamsBuilder, StreamsConfig, TopicCodec, Topology,
-    Windows,
+    BoxError, CodecContext, Consumed, Error, Headers, KStream, Plain, Streams, StreamsBuilder, StreamsConfig, TopicCodec, Topology, Windows,
 };
 
-use crate::fixture::{Application, Output, admin, bootstrap, close, ms, until, until_async, within};
+use crate::fixture::{Application, Output, close, ms, until};
 
 /// Counts the values in windows of 100 ms without a grace period, and writes the final results.
 fn finals(input: &KStream<(), String>, output: &str) {
@@ -267,51 +265,5 @@ async fn the_writers_of_a_replaced_input_are_not_waited_for() {
     close(streams).await;
     let streams = Streams::start(&reading(&narrow), app.config("a")).await.unwrap();
     assert_eq!(sorted_texts(&output, 1).await, ["a=a"]);
-    close(streams).await;
-}
-
-/// A member as release 0.2 joins: its report lacks the fields of watermarks. It never leads, because it joins a running group.
-#[derive(Debug, Default)]
-struct Released(Mutex<Vec<serde_json::Value>>);
-
-impl CustomAssignor for Released {
-    fn name(&self) -> &str {
-        "milena-stream"
-    }
-
-    fn user_data(&self) -> Vec<u8> {
-        br#"{"process":"released","address":null,"positions":[],"join":0}"#.to_vec()
-    }
-
-    fn assign(&self, _: &[AssignorMember], _: &BTreeMap<String, i32>) -> BTreeMap<String, MemberAssignment> {
-        BTreeMap::new()
-    }
-
-    fn on_assignment(&self, user_data: &[u8]) {
-        self.0.lock().unwrap().push(serde_json::from_slice(user_data).unwrap_or_default());
-    }
-}
-
-#[tokio::test]
-async fn an_earlier_release_gets_no_task_of_a_group_that_has_sorted() {
-    let app = Application::new();
-    let (input, output) = (app.topic("in", 2).await, app.topic("out", 1).await);
-    let streams = Streams::start(&topology(|builder| finals(&builder.stream(&input), &output)), app.config("a")).await.unwrap();
-    until(|| streams.state() == State::Running).await;
-    let released = Arc::new(Released::default());
-    let mut member =
-        Consumer::new(ConsumerConfig::new(bootstrap()).group_id(&app.id).auto_commit(false).custom_assignor(released.clone())).unwrap();
-    member.subscribe([input.clone(), format!("{}-counts-repartition", app.id)]).unwrap();
-    within(async {
-        while released.0.lock().unwrap().is_empty() {
-            member.poll(ms(20)).await.unwrap();
-        }
-    })
-    .await;
-    until_async(async || admin().describe_group(&app.id).await.unwrap().state == "Stable").await;
-    app.send([event(&input, 0, "a", 10), event(&input, 1, "a", 20), event(&input, 0, "a", 500)]).await;
-    assert_eq!(sorted_texts(&output, 1).await, ["a@0=2"]);
-    assert_eq!((member.assignment().len(), streams.metrics().active_tasks), (0, 4));
-    member.close().await.unwrap();
     close(streams).await;
 }

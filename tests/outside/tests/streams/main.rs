@@ -33,7 +33,7 @@ fn json_keeps_a_float_in_a_struct_and_refuses_an_infinity() {
     driver.pipe("in", record(r#"{"v":907.3038322028689}"#)).unwrap();
     assert_eq!(driver.read::<String, String>("out").unwrap(), [record(r#"{"v":907.3038322028689}"#)]);
     let error = driver.pipe("in", record(r#"{"v":0}"#)).unwrap_err();
-    assert!(error.to_string().contains("JSON cannot represent the number inf"), "{error}");
+    assert!(error.to_string().contains("JSON has no number inf"), "{error}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::application::{Application, numbers, until};
 
 const RECORDS: usize = 3000;
 const EXACTLY_ONCE: (&str, &str) = ("processing.guarantee", "exactly_once_v2");
-/// The name that release 0.1 generates for the repartition topic of the unedited join.
+/// A name that pins the repartition topic of the join.
 const NUMBERED: &str = "KSTREAM-JOIN-0000000006";
 
 #[derive(Clone, Copy, Default)]
@@ -74,7 +74,7 @@ async fn an_unrelated_edit_keeps_the_backlog() {
 }
 
 #[tokio::test]
-async fn a_numbered_topic_is_kept_until_an_edit_finds_it_empty() {
+async fn a_pinned_topic_is_kept_until_an_edit_finds_it_empty() {
     let application = with_backlog("numbered", Version { repartition: Some(NUMBERED), ..Version::default() }).await;
     let edited = Version { edited: true, ..Version::default() };
     let error = start(&application, edited).await.unwrap_err();
@@ -83,7 +83,7 @@ async fn a_numbered_topic_is_kept_until_an_edit_finds_it_empty() {
     {
         assert!(error.to_string().contains(&part), "{error}");
     }
-    finish(&application, Version::default()).await;
+    finish(&application, Version { repartition: Some(NUMBERED), ..edited }).await;
     start(&application, edited).await.unwrap().close().await.unwrap();
 }
 

@@ -4,14 +4,13 @@
 //! Each instance reads the group's offsets and then the ends of the partitions (`observer`), and derives what each writer may still send
 //! (`tracker`). A reader holds a record until no writer can send an earlier one (`sorter`).
 //!
-//! Not here: control records. Earlier releases would fail on them, and a writer that crashes could not revoke its "idle".
+//! Not here: control records. A writer that crashes could not revoke its "idle".
 //!
 //! Invariants
 //! - M1: a record is overtaken only by one whose input was written before its own, and only if its own input was idle or out of order,
 //!   or after the maximum wait. A task that is unassigned, restoring or slow has unprocessed input, and so holds the watermark back.
 //! - M2: what a writer has published applies to a reader only once it has read up to an end offset that was listed afterwards.
 //! - M3: a held record stays in its topic. The reader commits the first unprocessed offset, and which later ones it has processed.
-//! - M4: no record is taken out of offset order while the group has a member that does not know M3.
 //!
 //! Reading order: this file, `progress`, `tracker`, `sorter`, `observer`.
 
@@ -21,14 +20,13 @@ mod sorter;
 mod tracker;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, watch};
 
 pub(super) use self::observer::observe;
-pub(super) use self::progress::{Progress, has_progress};
+pub(super) use self::progress::Progress;
 pub(super) use self::sorter::{First, Held, MAX_WRITERS, Sorter};
 pub(super) use self::tracker::{Complete, Snapshot, Writers};
 use crate::config::SimulatedClock;
@@ -56,8 +54,6 @@ pub struct WatermarkWait {
 pub(super) struct Watermarks {
     /// Whether the topology has a tracked topic, and the settings let tasks wait.
     pub(super) is_enabled: bool,
-    /// Whether the group's offsets may rely on M3.
-    pub(super) has_sorted: AtomicBool,
     pub(super) snapshots: watch::Sender<Arc<Snapshot>>,
     /// Notified while a task waits.
     pub(super) demand: Notify,
@@ -77,8 +73,7 @@ pub(super) struct Ages(VecDeque<(i64, Moment)>);
 impl Watermarks {
     pub(super) fn new(environment: &Environment) -> Self {
         Self {
-            is_enabled: environment.config.has_watermarks() && environment.graph.tracked_topics().next().is_some(),
-            has_sorted: AtomicBool::new(false),
+            is_enabled: environment.config.has_watermarks && environment.graph.tracked_topics().next().is_some(),
             snapshots: watch::Sender::default(),
             demand: Notify::new(),
             waits: Mutex::default(),

@@ -20,11 +20,6 @@ pub(crate) struct Progress {
     sent: Vec<(String, Sent)>,
 }
 
-/// Whether a task that sorts records has committed `metadata`.
-pub(crate) fn has_progress(metadata: &str) -> bool {
-    field(metadata, PROGRESS).is_some()
-}
-
 impl Progress {
     /// `None` if the task neither reads nor writes a tracked topic. [`after`](Self::after) completes it.
     pub(crate) fn of(task: &Task) -> Option<Self> {

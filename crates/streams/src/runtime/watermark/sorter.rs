@@ -42,7 +42,7 @@ pub(crate) struct Held {
 
 pub(crate) struct Sorter {
     lanes: Vec<Lane>,
-    /// Whether it may take records out of offset order (M4).
+    /// Whether it may take records out of offset order.
     pub(crate) is_allowed: bool,
     /// The next offset that the consumer returns, or -1 until that is known.
     position: i64,

@@ -155,7 +155,7 @@ impl Tracker {
             graph: environment.graph.clone(),
             hashes: environment.topics.iter().map(|name| hash(name)).collect(),
             sources: environment.graph.tracked_topics().map(|topic| (topic, environment.graph.sources_of(topic))).collect(),
-            idle: millis(environment.config.watermark_idle()),
+            idle: millis(environment.config.watermark_idle),
             max_wait: millis(environment.config.watermark_max_wait()),
             inputs: BTreeMap::new(),
             relays: BTreeMap::new(),

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use milena_client::admin::Admin;
 use milena_client::{Consumer, ConsumerRecord, IsolationLevel, Rebalance, TopicPartition};
+use milena_support::lock;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ use super::writer::Writer;
 use super::{Instance, State, Stop, merge, topics};
 use crate::config::ConsumerRole;
 use crate::task::{Outbox, TaskId};
-use crate::{Metrics, Result, lock};
+use crate::{Metrics, Result};
 
 /// The longest wait for records. Positions and lags can change without any.
 const MAX_WAIT: Duration = Duration::from_millis(100);
@@ -77,8 +78,6 @@ struct Worker {
     polled_at: Instant,
     followers: BTreeMap<TaskId, Follower>,
     commit_at: Instant,
-    /// Whether the group uses watermarks.
-    sorts: bool,
     snapshots: watch::Receiver<Arc<Snapshot>>,
     /// Identifies the last snapshot that the tasks have seen.
     observed_at: Moment,
@@ -162,7 +161,6 @@ impl Worker {
             polled_at: now,
             followers: BTreeMap::new(),
             commit_at: now + config.interval(),
-            sorts: false,
             snapshots: instance.watermarks.snapshots.subscribe(),
             observed_at: -1,
             observed_partitions: 0,

@@ -1,11 +1,11 @@
 //! Brings a thread's tasks in line with its assignment. An assigned task is leased, restored and then run.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use fjall::Slice;
 use milena_client::{CommittedOffset, Rebalance, RebalanceKind, SeekTo, TopicPartition};
+use milena_support::lock;
 use tokio::time::Instant;
 
 use super::Worker;
@@ -17,7 +17,7 @@ use crate::runtime::{tombstones, usage};
 use crate::store::{Lease, Role};
 use crate::task::{Task, TaskId, caught};
 use crate::topology::{TableInput, TopicKind};
-use crate::{Error, ErrorKind, Result, lock};
+use crate::{Error, ErrorKind, Result};
 
 /// The least time between two requests to hand over warm-up tasks.
 const HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
@@ -79,12 +79,8 @@ impl Worker {
         let (active, standby) = (Vec::from_iter(self.assigned.keys().map(TaskId::to_string)), assignment.share.standby.len());
         tracing::info!(thread = self.index, ?active, standby, "tasks_assigned");
         self.instance.environment.counters.rebalances.add(1);
-        let address = self.instance.environment.config.application_server.as_ref();
-        *lock(&self.instance.locations) = Locations::new(assignment.hosts, assignment.local, address);
+        *lock(&self.instance.locations) = Locations::new(assignment.hosts, assignment.local);
         self.share = Some(assignment.share);
-        self.sorts = assignment.sorts && self.instance.watermarks.is_enabled;
-        self.instance.watermarks.has_sorted.fetch_or(self.sorts, Ordering::Relaxed);
-        self.running.values_mut().for_each(|active| active.allow_sorting(self.sorts));
         self.consumer.pause(added)?;
         // A task's partitions are fixed when it starts.
         if has_grown {
@@ -178,7 +174,7 @@ impl Worker {
             lease.set_role(Role::Active);
             let _runtime = self.instance.environment.application_runtime.enter();
             let task = caught(|| Ok(Task::new(id, self.instance.environment.clone(), &lease.backends, self.outbox.clone(), &self.wake)))?;
-            let mut active = ActiveTask::start(&self.instance, task, (lease, retention), &inputs, self.sorts)?;
+            let mut active = ActiveTask::start(&self.instance, task, (lease, retention), &inputs)?;
             for Deletions { table, keys } in missed {
                 let (topic, rows) = (&self.instance.environment.topics[table.topic], keys.len());
                 let risk = "their times are lost, so the records in the backlog that preceded these deletes join no row either";

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use milena_support::lock;
 use tokio::time::Instant;
 
 use super::Worker;
+use crate::Result;
 use crate::runtime::active::{ActiveTask, Offsets};
-use crate::{Result, lock};
 
 /// Without transactions, the longest time for which progress stays unpublished.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
@@ -45,7 +46,7 @@ impl Worker {
 
     /// Publishes the progress since the last commit, so that the tasks downstream need not wait for the next one.
     pub(super) async fn announce(&mut self) -> Result<()> {
-        if !self.sorts || self.instance.environment.config.exactly_once || Instant::now() < self.announce_at {
+        if !self.instance.watermarks.is_enabled || self.instance.environment.config.exactly_once || Instant::now() < self.announce_at {
             return Ok(());
         }
         let offsets = Offsets::from_iter(self.running.values_mut().flat_map(ActiveTask::announcements));

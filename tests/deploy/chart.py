@@ -8,12 +8,13 @@ from pathlib import Path
 from installs import get, run
 from kubernetes import CORE, HOST, NAMESPACE, ControlPlane, Kubelet
 from pods import TOOLS, Engine, image, published
+from rig import previous_release
 from rig.cluster.launch import REPOSITORY, succeeds
 from rig.cluster.support import check, wait_for
 
 CHART = REPOSITORY / "deploy/helm/milena"
+RELEASED_CHART = previous_release.source() / "deploy/helm/milena"
 HELM = TOOLS / "bin/helm"
-RELEASE = "4419ac80"
 STATEFUL_SETS = f"/apis/apps/v1/namespaces/{NAMESPACE}/statefulsets"
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="admin" password="secret"'
 # Upgrades of a cluster with six nodes and five voters, each with a part of its refusal.
@@ -71,10 +72,9 @@ def values(work: Path) -> None:
     own_selector = run(*template, "--set", r"rack.enabled=true,config.replica\.selector\.class=")
     check("RackAwareReplicaSelector" not in own_selector, "the chart replaces the user's selector")
     # `helm upgrade --reuse-values` renders the new templates with the values of the installed chart.
-    for release in (RELEASE, "19791f09", "afcace05", "2602540b", "568e99b6", "4d398ff6", "6c1638bd", "2b7d9a8a", "7a64ce9a", "1b07caf9"):
-        reused = shutil.copytree(CHART, work / f"values-of-{release}")
-        (reused / "values.yaml").write_text(run("git", "-C", REPOSITORY, "show", f"{release}:deploy/helm/milena/values.yaml"))
-        run(HELM, "template", "events", reused, "--set", "image.repository=milena")
+    reused = shutil.copytree(CHART, work / "reused-values")
+    shutil.copy(RELEASED_CHART / "values.yaml", reused)
+    run(HELM, "template", "events", reused, "--set", "image.repository=milena")
     version = run(image(work) / "usr/bin/milena", "--version").split()[1]
     check(f'"milena:{version}"' in run(*template), "the chart's default tag is not the binary's version")
     manual = (REPOSITORY / "docs/manual/kubernetes.md").read_text()
@@ -83,13 +83,11 @@ def values(work: Path) -> None:
 
 
 def upgrades(plane: ControlPlane, work: Path) -> None:
-    """No pod runs here. The first installation is the released chart's."""
-    released = work / "released-chart"
-    released.mkdir()
-    run("sh", "-c", f"git -C {REPOSITORY} archive {RELEASE}:deploy/helm/milena | tar -x -C {released}")
+    """No pod runs here. The first installation is the previous release's."""
     helm = [HELM, "--kubeconfig", plane.kubeconfig]
-    size = ["--set", "image.repository=milena,replicas=6,controllers=5"]
-    run(*helm, "install", "big", released, *size)
+    # The restart Job would never end without a kubelet.
+    size = ["--set", "image.repository=milena,replicas=6,controllers=5,rollingRestart.enabled=false"]
+    run(*helm, "install", "big", RELEASED_CHART, *size)
     upgrade = [*helm, "upgrade", "big", CHART]
     refuses(upgrade, {"image.repository=milena,image.tag=new": "--reset-then-reuse-values"})
     refuses([*upgrade, *size], MISTAKES)

@@ -12,12 +12,12 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from rig import previous_release
 from rig.cluster.launch import REPOSITORY
 from rig.cluster.support import check, wait_for
 from workload import Requests, Workload
 
 PAGE = (REPOSITORY / "docs/manual/kubernetes.md").read_text()
-PREVIOUS_CHART = "1b07caf9:deploy/helm/milena"
 NODES = "--selector app.kubernetes.io/name=milena"
 UPGRADE = "helm upgrade events deploy/helm/milena --values values.yaml"
 
@@ -173,22 +173,24 @@ def renewal(space: Namespace) -> None:
 
 
 def previous(space: Namespace) -> None:
-    """An installation of 0.10.0 keeps its behaviour and its data, and can return to a revision without the Job."""
+    """An installation of the previous release without the restart Job gains it, keeps its data, and can return to that revision."""
     space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
-    space.run(f"""mkdir previous; git -C {REPOSITORY} archive {PREVIOUS_CHART} | tar -x -C previous
-        helm install events ./previous --values values.yaml""")
+    chart = previous_release.source() / "deploy/helm/milena"
+    space.run(f"helm install events {chart} --values values.yaml --set rollingRestart.enabled=false")
     space.await_ready()
     identity = "kubectl get pvc --output 'jsonpath={.items[*].spec.volumeName}'; kubectl exec events-0 -- printenv CLUSTER_ID"
     before, pods = space.run(identity), space.pod_ids()
     with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
-        check("No pod was restarted" in space.run(UPGRADE) and space.pod_ids() == pods, "the installation has changed its behaviour")
-        notes = space.run(f"{UPGRADE} --set rollingRestart.enabled=true")
+        notes = space.run(f"{UPGRADE} --set rollingRestart.enabled=false")
+        check("No pod was restarted" in notes and space.pod_ids() == pods, "the Job cannot be disabled")
+        notes = space.run(UPGRADE)
         check(not space.pod_ids() & pods and space.run(identity) == before, "the upgrade has kept a pod, or lost the volumes or the ID")
-        workload.verify("an upgrade from 0.10.0")
+        workload.verify("an upgrade from the previous release")
         space.run("helm rollback events 1")
         space.run(notes[notes.index("    job() {"):])
-        check({pod["spec"]["containers"][0]["image"] for pod in space.pods()} == {"local/milena:0.10.0"}, "a pod is not rolled back")
-        workload.verify("a rollback to 0.10.0")
+        images = {pod["spec"]["containers"][0]["image"] for pod in space.pods()}
+        check(images == {f"local/milena:{previous_release.version()}"}, "a pod is not rolled back")
+        workload.verify("a rollback to the previous release")
 
 
 def obstacles(space: Namespace) -> None:

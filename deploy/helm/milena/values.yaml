@@ -109,7 +109,7 @@ rack:
 # After `helm upgrade` and `helm rollback`, a Job restarts the outdated pods with `milena cluster rolling-restart`. Helm's --timeout must
 # cover all of them. The Job needs a Role, so whoever installs the chart must be allowed to create one.
 rollingRestart:
-  # By default it is on wherever it can run, if Helm has installed the cluster with chart 0.11.0 or later, or with `security.enabled`.
+  # By default it is on wherever it can run.
   enabled: null
   # The limit for each pod.
   timeoutSeconds: 600

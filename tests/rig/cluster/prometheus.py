@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from rig.cluster.nodes import Cluster, Node
 
 PACKAGE = "prometheus=2.34.0"
-RULES = Path(__file__).resolve().parents[3] / "docs" / "grafana" / "alerts.yml"
+RULES = Path(__file__).resolve().parents[3] / "deploy/helm/milena/files/alerts.yml"
 UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
 
 

@@ -886,10 +886,12 @@ mod tests {
                 MetricKind::Counter | MetricKind::Gauge => vec![row.name.to_owned()],
             })
             .collect();
-        let (dashboard, alarms, manual) = (read("grafana/milena.json"), read("grafana/alerts.yml"), read("manual/monitoring.md"));
+        let dashboard = read("../deploy/helm/milena/files/dashboard.json");
+        let alarms = read("../deploy/helm/milena/files/alerts.yml");
+        let manual = read("manual/monitoring.md");
         let parsed: serde_json::Value = serde_json::from_str(&dashboard).unwrap();
         assert!(parsed["panels"].as_array().is_some_and(|panels| panels.len() > 20));
-        for (file, text, least) in [("milena.json", &dashboard, 40), ("alerts.yml", &alarms, 10)] {
+        for (file, text, least) in [("dashboard.json", &dashboard, 40), ("alerts.yml", &alarms, 10)] {
             let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let named: std::collections::BTreeSet<&str> = words.filter(|word| word.starts_with("milena_")).collect();
             assert!(named.len() >= least, "{file} names {} metrics", named.len());

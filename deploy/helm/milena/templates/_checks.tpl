@@ -90,8 +90,8 @@
 {{- end -}}
 {{- if $config -}}
   {{- $wasSecured := dig "metadata" "annotations" "milena/security" "" $config -}}
-  {{- if and (.Values.security).enabled (not $wasSecured) }}{{ fail (include "milena.securityRefusal" .) }}{{ end -}}
-  {{- if and $wasSecured (not (.Values.security).enabled) }}{{ fail "this upgrade would turn security off; set security.enabled=true" }}{{ end -}}
+  {{- if and .Values.security.enabled (not $wasSecured) }}{{ fail (include "milena.securityRefusal" .) }}{{ end -}}
+  {{- if and $wasSecured (not .Values.security.enabled) }}{{ fail "this upgrade would turn security off; set security.enabled=true" }}{{ end -}}
 {{- end -}}
 {{- with dig "data" "server.properties" "" $config -}}
   {{- $voters := include "milena.option" (list "controller.quorum.voters" .) -}}

@@ -75,7 +75,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 
 {{/* The metadata of a Job's pod. Takes the context and the pod's own labels. */}}
 {{- define "milena.jobPodMetadata" -}}
-{{- $jobs := (first .).Values.jobs | default dict -}}
+{{- $jobs := (first .).Values.jobs -}}
 labels:
   {{- last . | nindent 2 }}
   {{- with $jobs.podLabels }}{{ include "milena.texts" . | nindent 2 }}{{ end }}
@@ -85,7 +85,7 @@ annotations: {{- include "milena.texts" . | nindent 2 }}
 {{- end }}
 
 {{- define "milena.jobResources" -}}
-{{ (.Values.jobs).resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toJson }}
+{{ toJson .Values.jobs.resources }}
 {{- end }}
 
 {{/* A map as the lines of a properties file. */}}
@@ -100,18 +100,18 @@ annotations: {{- include "milena.texts" . | nindent 2 }}
 {{- define "milena.properties" -}}
 {{- $copies := min 3 (int .Values.replicas) -}}
 {{- $defaults := dict "default.replication.factor" $copies "min.insync.replicas" (max 1 (sub $copies 1)) -}}
-{{- if (.Values.registry).enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
-{{- if (.Values.httpProxy).enabled }}{{ $defaults = set $defaults "http.proxy.listener" ":8082" }}{{ end -}}
-{{- if (.Values.rack).enabled }}{{ $defaults = set $defaults "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" }}{{ end -}}
+{{- if .Values.registry.enabled }}{{ $defaults = set $defaults "registry.listener" ":8081" }}{{ end -}}
+{{- if .Values.httpProxy.enabled }}{{ $defaults = set $defaults "http.proxy.listener" ":8082" }}{{ end -}}
+{{- if .Values.rack.enabled }}{{ $defaults = set $defaults "replica.selector.class" "org.apache.kafka.common.replica.RackAwareReplicaSelector" }}{{ end -}}
 {{- $protocols := include "milena.protocols" . | fromJson -}}
 log.dirs=/var/lib/milena/data
 metrics.listener=:9404
 controller.listener.names=CONTROLLER
 inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:{{ $protocols.client }},INTERNAL:{{ $protocols.internal }},CONTROLLER:{{ $protocols.internal }}
-{{- if (.Values.external).enabled }},EXTERNAL:{{ $protocols.external }}{{ end }}
+{{- if .Values.external.enabled }},EXTERNAL:{{ $protocols.external }}{{ end }}
 controller.quorum.voters={{ include "milena.voters" . }}
-{{- include "milena.lines" (mergeOverwrite $defaults (include "milena.securityOptions" . | fromJson) (omit .Values.config (ternary "super.users" "" (not (not (.Values.security).enabled))))) }}
+{{- include "milena.lines" (mergeOverwrite $defaults (include "milena.securityOptions" . | fromJson) (omit .Values.config (ternary "super.users" "" .Values.security.enabled))) }}
 {{- end }}
 
 {{/*
@@ -146,11 +146,11 @@ fi
 {{- if include "milena.servesHttp" . }}
 rm -f /dev/shm/readiness
 {{- end }}
-{{- if (.Values.security).enabled }}
+{{- if .Values.security.enabled }}
 admin="SCRAM-SHA-512=[name=admin,password=$(cat /etc/milena-admin/password)]"
 registry="SCRAM-SHA-512=[name=milena-registry,password=$(cat /etc/milena-registry/password)]"
 export STORAGE_FORMAT_ARGS="${STORAGE_FORMAT_ARGS:-} --add-scram=$admin --add-scram=$registry"
-{{- if (.Values.registry).enabled }}
+{{- if .Values.registry.enabled }}
 export MILENA_REGISTRY_CLIENT_SASL_PASSWORD="$(cat /etc/milena-registry/password)"
 export REGISTRY_URL=https://localhost:8081
 {{- end }}
@@ -161,23 +161,13 @@ exec milena-entrypoint server /etc/milena/server.properties
 
 {{/* Not empty if the bootstrap Service has ports for HTTP. */}}
 {{- define "milena.servesHttp" -}}
-{{- if or (.Values.registry).enabled (.Values.httpProxy).enabled }}true{{ end -}}
-{{- end -}}
-
-{{/*
-Not empty if this chart installed the cluster, so that the restart Job is on by default. `helm template` and Argo CD cannot tell a new
-installation from an old one, and there `lookup` does not even return an empty list.
-*/}}
-{{- define "milena.restartsByDefault" -}}
-{{- $config := lookup "v1" "ConfigMap" .Release.Namespace (include "milena.name" .) -}}
-{{- $isNew := and .Release.IsInstall (not $config) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") -}}
-{{- if or $isNew (.Values.security).enabled (dig "metadata" "annotations" "milena/restarts-by-default" "" $config) }}true{{ end -}}
+{{- if or .Values.registry.enabled .Values.httpProxy.enabled }}true{{ end -}}
 {{- end -}}
 
 {{/* Why the restart Job cannot run, if that is so. */}}
 {{- define "milena.restartObstacle" -}}
 {{- $protocol := (include "milena.protocols" . | fromJson).client -}}
-{{- $restart := .Values.rollingRestart | default dict -}}
+{{- $restart := .Values.rollingRestart -}}
 {{- if ne .Values.updateStrategy "OnDelete" -}}
 rollingRestart.enabled needs updateStrategy=OnDelete
 {{- else if and (ne $protocol "PLAINTEXT") (not (include "milena.clientSecret" (list . $restart))) -}}
@@ -189,12 +179,12 @@ a quorum of one voter is unavailable while it restarts; set rollingRestart.allow
 
 {{/* Not empty if the release has the restart Job. */}}
 {{- define "milena.restarts" -}}
-{{- $restart := .Values.rollingRestart | default dict -}}
+{{- $restart := .Values.rollingRestart -}}
 {{- $mayBeDenied := and (get .Values.config "authorizer.class.name") (not (include "milena.clientSecret" (list . $restart))) -}}
 {{- if kindIs "bool" $restart.enabled -}}
   {{- if $restart.enabled }}true{{ end -}}
 {{- else if not (or $mayBeDenied (include "milena.restartObstacle" .)) -}}
-  {{- include "milena.restartsByDefault" . -}}
+true
 {{- end -}}
 {{- end -}}
 
@@ -208,7 +198,7 @@ podFailurePolicy:
 
 {{/* Not empty if the nodes have their own service account. */}}
 {{- define "milena.hasServiceAccount" -}}
-{{- if or (.Values.serviceAccount).create (.Values.serviceAccount).annotations }}true{{ end -}}
+{{- if or .Values.serviceAccount.create .Values.serviceAccount.annotations }}true{{ end -}}
 {{- end -}}
 
 {{/* Defines the shell function `api METHOD PATH`, which calls the API server as the pod's service account. */}}

@@ -8,18 +8,15 @@ metadata:
   annotations:
     milena/replicas: {{ int .Values.replicas | quote }}
     milena/cluster-id: {{ include "milena.clusterId" . | quote }}
-    {{- if (.Values.security).enabled }}
+    {{- if .Values.security.enabled }}
     milena/security: "true"
-    {{- end }}
-    {{- if include "milena.restartsByDefault" . }}
-    milena/restarts-by-default: "true"
     {{- end }}
 data:
   server.properties: |
     {{- include "milena.properties" . | nindent 4 }}
   start: |
     {{- include "milena.start" . | nindent 4 }}
-  {{- if (.Values.security).enabled }}
+  {{- if .Values.security.enabled }}
   logins: |
     {{- .Files.Get "scripts/logins.sh" | trim | nindent 4 }}
   {{- end }}

@@ -1,4 +1,4 @@
-{{- if (.Values.alerts).enabled }}
+{{- if .Values.alerts.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -6,7 +6,7 @@ metadata:
   labels: {{ merge (dict) (.Values.alerts.labels | default dict) (include "milena.labels" . | fromYaml) | toJson }}
 spec: {{- .Files.Get "files/alerts.yml" | nindent 2 }}
 {{- end }}
-{{- if (.Values.dashboard).enabled }}
+{{- if .Values.dashboard.enabled }}
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -1,4 +1,4 @@
-{{- if (.Values.rack).enabled }}
+{{- if .Values.rack.enabled }}
 {{- $name := printf "%s-rack" (include "milena.name" .) }}
 {{- $global := printf "milena:%s:%s" .Release.Namespace $name }}
 apiVersion: v1

@@ -8,7 +8,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- $name := printf "%s-restart" $nodes }}
 {{- $restart := .Values.rollingRestart }}
 {{- $client := include "milena.clientSecret" (list . $restart) }}
-{{- $topicsClient := include "milena.clientSecret" (list . (.Values.topicsJob | default dict)) }}
+{{- $topicsClient := include "milena.clientSecret" (list . .Values.topicsJob) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:

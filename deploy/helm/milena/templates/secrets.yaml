@@ -18,7 +18,7 @@ annotations:
 DNS:{{ join ",DNS:" $names.dnsNames }}{{ range $names.ipAddresses }},IP:{{ . }}{{ end }}
 {{- end }}
 
-{{- if (.Values.security).enabled }}
+{{- if .Values.security.enabled }}
 {{- $nodes := include "milena.name" . }}
 {{- $generates := not (include "milena.hasIssuer" .) }}
 apiVersion: v1
@@ -72,6 +72,6 @@ spec:
             - name: NODE_HOSTS
               value: "{{ if $generates }}{{ include "milena.secrets.hosts" (include "milena.nodeHosts" .) }}{{ end }}"
             - name: CONSOLE_HOSTS
-              value: "{{ if and $generates (.Values.console).enabled }}{{ include "milena.secrets.hosts" (include "milena.consoleHosts" .) }}{{ end }}"
+              value: "{{ if and $generates .Values.console.enabled }}{{ include "milena.secrets.hosts" (include "milena.consoleHosts" .) }}{{ end }}"
           resources: {{ include "milena.jobResources" $ }}
 {{- end }}

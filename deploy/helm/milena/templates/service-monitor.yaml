@@ -1,6 +1,6 @@
-{{- if (.Values.serviceMonitor).enabled }}
+{{- if .Values.serviceMonitor.enabled }}
 {{- $endpoint := dict "port" "metrics" "scheme" (include "milena.metricsScheme" .) }}
-{{- if and (.Values.security).enabled (eq $endpoint.scheme "https") }}
+{{- if and .Values.security.enabled (eq $endpoint.scheme "https") }}
 {{- $ca := dict "secret" (dict "name" (print (include "milena.name" .) "-tls") "key" "ca.crt") }}
 {{- $endpoint = set $endpoint "tlsConfig" (dict "ca" $ca "serverName" (include "milena.domain" .)) }}
 {{- end }}

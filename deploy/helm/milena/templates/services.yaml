@@ -7,7 +7,7 @@ metadata:
   labels:
     {{- include "milena.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes
-  {{- with (.Values.service).nodesAnnotations }}
+  {{- with .Values.service.nodesAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
@@ -27,7 +27,7 @@ kind: Service
 metadata:
   name: {{ $name }}
   labels: {{- include "milena.labels" . | nindent 4 }}
-  {{- with (.Values.service).annotations }}
+  {{- with .Values.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
@@ -37,10 +37,10 @@ spec:
   selector: {{- include "milena.labels" . | nindent 4 }}
   ports:
     - { name: client, port: 9092 }
-    {{- if (.Values.registry).enabled }}
+    {{- if .Values.registry.enabled }}
     - { name: registry, port: 8081 }
     {{- end }}
-    {{- if (.Values.httpProxy).enabled }}
+    {{- if .Values.httpProxy.enabled }}
     - { name: http-proxy, port: 8082 }
     {{- end }}
 {{- $external := .Values.external }}

@@ -6,7 +6,7 @@ metadata:
   labels: {{- include "milena.labels" . | nindent 4 }}
   annotations:
     milena/chart: {{ .Chart.Name | quote }}
-    {{- if (.Values.upgradeCheck).enabled }}
+    {{- if .Values.upgradeCheck.enabled }}
     milena/release: {{ .Release.Name | quote }}
     {{- end }}
     milena/storage-size: {{ toString .Values.storage.size | quote }}
@@ -46,10 +46,10 @@ spec:
       {{- end }}
       {{- if include "milena.hasServiceAccount" . }}
       serviceAccountName: {{ $name }}
-      {{- else if (.Values.rack).enabled }}
+      {{- else if .Values.rack.enabled }}
       serviceAccountName: {{ $name }}-rack
       {{- end }}
-      {{- if (.Values.rack).enabled }}
+      {{- if .Values.rack.enabled }}
       topologySpreadConstraints:
         - topologyKey: {{ quote .Values.rack.label }}
           maxSkew: 1
@@ -71,9 +71,9 @@ spec:
                   {{- end }}
         {{- end }}
       {{- end }}
-      {{- if or (.Values.rack).enabled .Values.initContainers }}
+      {{- if or .Values.rack.enabled .Values.initContainers }}
       initContainers:
-        {{- if (.Values.rack).enabled }}
+        {{- if .Values.rack.enabled }}
         # Only this container has the service account's token.
         - name: rack
           {{- include "milena.container" . | nindent 10 }}
@@ -110,7 +110,7 @@ spec:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: POD_HOST
               value: {{ $name }}-$(MILENA_NODE_ID).{{ include "milena.domain" . }}
-            {{- if and (.Values.httpProxy).enabled (not (hasKey .Values.config "http.proxy.advertised.url")) }}
+            {{- if and .Values.httpProxy.enabled (not (hasKey .Values.config "http.proxy.advertised.url")) }}
             - name: MILENA_HTTP_PROXY_ADVERTISED_URL
               value: {{ include "milena.scheme" (list . "http.proxy") }}://$(POD_HOST):8082
             {{- end }}
@@ -123,7 +123,7 @@ spec:
             {{- end }}
             {{- end }}
             {{- end }}
-            {{- if (.Values.security).enabled }}
+            {{- if .Values.security.enabled }}
             - { name: MILENA_COMMAND_CONFIG, value: /dev/shm/client.properties }
             {{- end }}
             - name: HOST_IP
@@ -138,13 +138,13 @@ spec:
             - { name: client, containerPort: 9092 }
             - { name: controller, containerPort: 9093 }
             - { name: internal, containerPort: 9094 }
-            {{- if (.Values.external).enabled }}
+            {{- if .Values.external.enabled }}
             - { name: external, containerPort: 9095 }
             {{- end }}
-            {{- if (.Values.registry).enabled }}
+            {{- if .Values.registry.enabled }}
             - { name: registry, containerPort: 8081 }
             {{- end }}
-            {{- if (.Values.httpProxy).enabled }}
+            {{- if .Values.httpProxy.enabled }}
             - { name: http-proxy, containerPort: 8082 }
             {{- end }}
             - { name: metrics, containerPort: 9404 }
@@ -180,13 +180,13 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/milena }
             - { name: config, mountPath: /etc/milena, readOnly: true }
-            {{- if (.Values.rack).enabled }}
+            {{- if .Values.rack.enabled }}
             - { name: rack, mountPath: /run/milena, readOnly: true }
             {{- end }}
             {{- if include "milena.hasCertificate" . }}
             - { name: certificate, mountPath: /etc/milena-tls, readOnly: true }
             {{- end }}
-            {{- if (.Values.security).enabled }}
+            {{- if .Values.security.enabled }}
             {{- include "milena.caMount" . | trim | nindent 12 }}
             - { name: milena-admin, mountPath: /etc/milena-admin, readOnly: true }
             - { name: milena-registry, mountPath: /etc/milena-registry, readOnly: true }
@@ -196,7 +196,7 @@ spec:
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
-        {{- if (.Values.rack).enabled }}
+        {{- if .Values.rack.enabled }}
         - name: rack
           emptyDir: {}
         - name: api-access
@@ -209,7 +209,7 @@ spec:
         - name: certificate
           secret: { secretName: {{ $name }}-tls }
         {{- end }}
-        {{- if (.Values.security).enabled }}
+        {{- if .Values.security.enabled }}
         {{- include "milena.caVolume" . | trim | nindent 8 }}
         - name: milena-admin
           secret: { secretName: {{ $name }}-admin }

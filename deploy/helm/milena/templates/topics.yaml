@@ -15,7 +15,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{/* The restart Job has these too, because it applies the file if it fails. */}}
 {{- define "milena.topics.mounts" -}}
 - { name: topics, mountPath: /etc/milena-topics, readOnly: true }
-{{- range $index, $secret := (.Values.topicsJob).passwordSecrets }}
+{{- range $index, $secret := .Values.topicsJob.passwordSecrets }}
 - { name: passwords-{{ $index }}, mountPath: {{ printf "/etc/milena-passwords/%s" $secret | quote }}, readOnly: true }
 {{- end }}
 {{- end }}
@@ -33,7 +33,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 
 {{- if include "milena.topics.file" . }}
 {{- $name := printf "%s-topics" (include "milena.name" .) }}
-{{- $job := .Values.topicsJob | default dict }}
+{{- $job := .Values.topicsJob }}
 {{- $client := include "milena.clientSecret" (list . $job) }}
 {{- $protocol := (include "milena.protocols" . | fromJson).client }}
 {{- if and (ne $protocol "PLAINTEXT") (not $client) }}

@@ -13,7 +13,7 @@ annotations:
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
 
-{{- if (.Values.upgradeCheck).enabled }}
+{{- if .Values.upgradeCheck.enabled }}
 {{- $nodes := include "milena.name" . }}
 {{- $properties := include "milena.properties" . }}
 {{- $wanted := dict "name" $nodes "release" .Release.Name "chart" .Chart.Name "clusterId" (include "milena.clusterId" .) }}
@@ -21,7 +21,7 @@ annotations:
 {{- $_ = set $wanted "directories" (include "milena.option" (list "log.dirs" $properties) | nospace | splitList ",") }}
 {{- $_ = set $wanted "replicas" (int .Values.replicas) }}
 {{- $_ = set $wanted "decommissioned" (.Values.decommissioned | default list) }}
-{{- $_ = set $wanted "secured" (.Values.security).enabled }}
+{{- $_ = set $wanted "secured" .Values.security.enabled }}
 {{- $_ = set $wanted "size" (toString .Values.storage.size) }}
 apiVersion: v1
 kind: ServiceAccount

@@ -21,7 +21,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-          # Some checks read the files of earlier releases.
+          # Some checks read the files of the previous release.
           fetch-depth: 0
 
       - name: Install the toolchain

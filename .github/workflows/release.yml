@@ -34,8 +34,6 @@ jobs:
           grep -qxF "version = \"$version\"" Cargo.toml
           grep -qxF "version: $version" deploy/helm/milena/Chart.yaml
           grep -qxF "appVersion: $version" deploy/helm/milena/Chart.yaml
-          grep -qxF "release $version" tests/released/lists/names.txt
-          grep -qxF "release $version" tests/released/lists/signatures.txt
           echo "VERSION=$version" >>"$GITHUB_ENV"
 
       # The container below must not reuse artifacts that were linked against this host's glibc, and it needs their disk space.

@@ -35,7 +35,7 @@ impl Lake {
     async fn task(&self, options: &str) -> Task {
         let config = self.config(options);
         assert_eq!(ObjectSink::new().validate(&config).await, []);
-        Task::start(&config, Dialect::of(&config).unwrap()).await.unwrap()
+        Task::start(&config, Dialect::of(&config)).await.unwrap()
     }
 
     /// The text of every file, by its path.

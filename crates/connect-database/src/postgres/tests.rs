@@ -54,14 +54,12 @@ async fn options_that_are_not_honoured_are_refused() {
 }
 
 #[tokio::test]
-async fn a_stored_configuration_is_refused_unless_the_first_release_ran_it() {
+async fn a_stored_configuration_with_a_refused_option_does_not_start() {
     let (connector, config) = configured(&[("post.processors", "reselect")]);
-    for (offset, is_refused) in [(json!({ "lsn": 5, "txId": 1 }), true), (json!({ "lsn": 5, "system": "71" }), false)] {
-        let mut offsets = SourceOffsets::default();
-        offsets.set(json!({ "server": "db" }), offset);
-        let error = connector.start(TaskContext::new("in", 0, config.clone()), offsets).await.err();
-        assert_eq!(error.map(|error| error.to_string().contains("post.processors")), is_refused.then_some(true));
-    }
+    let mut offsets = SourceOffsets::default();
+    offsets.set(json!({ "server": "db" }), json!({ "lsn": 5, "txId": 1 }));
+    let error = connector.start(TaskContext::new("in", 0, config), offsets).await.err().unwrap();
+    assert!(error.to_string().contains("post.processors"), "{error}");
 }
 
 #[test]

@@ -41,8 +41,8 @@ struct Report {
 pub(super) struct Assignment {
     pub(super) share: Share,
     pub(super) hosts: Vec<Host>,
-    /// The tasks whose stores queries expect in the member's instance, in any of its threads.
-    pub(super) local: BTreeSet<TaskId>,
+    /// The tasks whose stores queries expect in the member's instance, in any of its threads. `None` in a refusal.
+    pub(super) local: Option<BTreeSet<TaskId>>,
     /// Why the application cannot go on.
     pub(super) error: Option<String>,
     /// True with a share. A member of release 0.11.0 uses no watermarks without it.
@@ -151,7 +151,8 @@ impl CustomAssignor for Membership {
         let hosts = hosts(eligible.iter().map(|(_, report)| report).zip(&shares));
         let encode = |((member, report), share): (&(&AssignorMember, Report), Share)| {
             let partitions = Vec::from_iter(share.active.difference(&blocked).flat_map(|task| self.instance.inputs_of(*task, &counts)));
-            let assignment = Assignment { share, hosts: hosts.clone(), local: local[&report.process].clone(), error: None, sorts: true };
+            let assignment =
+                Assignment { share, hosts: hosts.clone(), local: local.get(&report.process).cloned(), error: None, sorts: true };
             (member.id.clone(), MemberAssignment::new(partitions, to_json(&assignment)))
         };
         eligible.iter().zip(shares).map(encode).collect()

@@ -13,11 +13,12 @@ use milena_testkit::TestBroker;
 
 use crate::fixture::{Output, close, ms};
 
-const SAMPLES: [&str; 1] = ["0.5.0"];
+/// Each with the name that pins the topic before `join_table`. Release 0.1.0 numbered that topic, and its broker here was a later one.
+const SAMPLES: [(&str, Option<&str>); 2] = [("0.1.0", Some("KSTREAM-JOIN-0000000023")), ("0.5.0", None)];
 const TOPICS: [&str; 5] = ["customers", "regions", "orders", "payments", "out"];
 
 /// Has a store of each kind. An order's value is its customer, and a customer's value is its region.
-fn topology() -> Topology {
+fn topology(pinned: Option<&str>) -> Topology {
     let builder = StreamsBuilder::new();
     let customers = builder.table::<String, String>("customers", "customers");
     let regions = builder.table::<String, String>("regions", "regions");
@@ -25,7 +26,9 @@ fn topology() -> Topology {
     let orders = builder.stream::<String, String>("orders");
     let payments = builder.stream::<String, String>("payments");
     orders.left_join(&payments, JoinWindows::within(ms(1000)), "paid", |_, payment| payment.unwrap_or("unpaid".to_owned())).to("out");
-    let by_customer = orders.select_key(|_, customer| customer.clone()).join_table(&customers, |_, region| region).group_by_key();
+    let rekeyed = orders.select_key(|_, customer| customer.clone());
+    let rekeyed = pinned.map_or(rekeyed.clone(), |name| rekeyed.repartition(name, None));
+    let by_customer = rekeyed.join_table(&customers, |_, region| region).group_by_key();
     by_customer.count("counts").map_values(|count| format!("total {count}")).to("out");
     let windows = by_customer.windowed_by(Windows::tumbling(ms(1000))).count("windows").suppress_until_window_closes("open-windows");
     windows.to_stream().map(|window, count| (window.key, format!("window {count:?}"))).to("out");
@@ -57,8 +60,8 @@ impl Site {
         Self { address: broker.address().to_string(), broker, state: directory.join("state") }
     }
 
-    async fn start(&self) -> Streams {
-        Streams::start(&topology(), StreamsConfig::new("sample", &self.address).exactly_once().state_dir(&self.state)).await.unwrap()
+    async fn start(&self, pinned: Option<&str>) -> Streams {
+        Streams::start(&topology(pinned), StreamsConfig::new("sample", &self.address).exactly_once().state_dir(&self.state)).await.unwrap()
     }
 
     async fn send(&self, topic: &str, key: &str, value: &str, timestamp: i64) {
@@ -82,21 +85,21 @@ async fn fill(directory: &Path) {
     site.send("regions", "n", "North", 1000).await;
     site.send("customers", "ada", "n", 2000).await;
     site.send("orders", "first", "ada", 10_000).await;
-    let streams = site.start().await;
+    let streams = site.start(None).await;
     expect(&mut Output::at(&site.address, "out", 1), &FIRST_RESULTS).await;
     close(streams).await;
     site.broker.stop().await;
 }
 
 /// Returns the number of records that were restored from changelogs.
-async fn continue_in(directory: &Path) -> u64 {
+async fn continue_in(directory: &Path, pinned: Option<&str>) -> u64 {
     let site = Site::open(directory).await;
     let mut output = Output::at(&site.address, "out", 1);
     expect(&mut output, &FIRST_RESULTS).await;
     site.send("regions", "n", "Far North", 10_100).await;
     site.send("orders", "second", "ada", 10_200).await;
     site.send("payments", "first", "card", 10_300).await;
-    let streams = site.start().await;
+    let streams = site.start(pinned).await;
     expect(&mut output, &["ada=in Far North", "ada=total 2", "first=card"]).await;
     site.send("orders", "third", "ada", 13_000).await;
     expect(&mut output, &["ada=session 2", "ada=total 3", "ada=window Some(2)", "second=unpaid"]).await;
@@ -120,19 +123,19 @@ async fn this_build_continues_from_its_own_state() {
     if let Ok(name) = std::env::var("KEEP") {
         tar(directory.path(), "-cSzf", &name);
     }
-    assert_eq!(continue_in(directory.path()).await, 0);
+    assert_eq!(continue_in(directory.path(), None).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_sample_continues_from_its_state_directory_and_from_its_changelogs() {
-    for sample in SAMPLES {
+    for (sample, pinned) in SAMPLES {
         for has_state in [true, false] {
             let directory = tempfile::tempdir().unwrap();
             tar(directory.path(), "-xzf", sample);
             if !has_state {
                 std::fs::remove_dir_all(directory.path().join("state")).unwrap();
             }
-            assert_eq!(continue_in(directory.path()).await == 0, has_state, "{sample}");
+            assert_eq!(continue_in(directory.path(), pinned).await == 0, has_state, "{sample}");
         }
     }
 }

@@ -79,7 +79,7 @@ impl Worker {
         let (active, standby) = (Vec::from_iter(self.assigned.keys().map(TaskId::to_string)), assignment.share.standby.len());
         tracing::info!(thread = self.index, ?active, standby, "tasks_assigned");
         self.instance.environment.counters.rebalances.add(1);
-        *lock(&self.instance.locations) = Locations::new(assignment.hosts, assignment.local);
+        *lock(&self.instance.locations) = Locations::new(assignment.hosts, assignment.local.unwrap_or_default());
         self.share = Some(assignment.share);
         self.consumer.pause(added)?;
         // A task's partitions are fixed when it starts.

@@ -17,10 +17,12 @@ from rig import broker
 from rig.workspace import ROOT
 
 THIRD_PARTY = ["serde", "serde_json", "tokio"]
+# The slow tests only wait.
+TEST_FLAGS = ["--quiet", "--test-threads=8"]
 
 
-def problems(previous: Path, milena: Path, excepted: Collection[str]) -> list[str]:
-    """`excepted` has the tests to leave out, as `FILE::FUNCTION` below `tests/outside/tests`."""
+def problems(previous: Path, milena: Path, excepted: Collection[str], featureless: Collection[str]) -> list[str]:
+    """`excepted` and `featureless` are `tests` and `without-features` of `exceptions.toml`."""
     suite = runpy.run_path(str(previous / "tests/outside/run"))
     libraries = list(suite["EXCLUDED"])
     flags = rustc_flags(libraries)
@@ -30,14 +32,18 @@ def problems(previous: Path, milena: Path, excepted: Collection[str]) -> list[st
     with server as address, tempfile.TemporaryDirectory(prefix="milena-released-") as scratch:
         tests = Path(shutil.copytree(previous / "tests/outside/tests", Path(scratch, "tests")))
         for test in excepted:
-            remove_test(tests, test)
+            name, _, function = test.partition("::")
+            remove(tests / name, rf"^(#\[.*\n)+(async )?fn {function}\((.*\n)+?\}}\n")
+        for block in featureless:
+            name, _, start = block.partition("::")
+            remove(tests / name, rf"^( +){re.escape(start)}(.*\n)+?\1\}}\n")
         environment = os.environ | {"BOOTSTRAP_SERVERS": address, "SASL_BOOTSTRAP_SERVERS": sasl_address, "SCRATCH_DIRECTORY": scratch}
         for library in libraries:
             main = tests / library / "main.rs" if (tests / library).is_dir() else tests / f"{library}.rs"
             program = Path(scratch, f"test-{library}")
             if subprocess.run(["rustc", main, "-o", program, *flags], cwd=ROOT, check=False).returncode != 0:
                 found.append(f"the previous release's tests of milena-{library} do not compile")
-            elif subprocess.run([program, "--quiet"], cwd=scratch, env=environment, check=False).returncode != 0:
+            elif subprocess.run([program, *TEST_FLAGS], cwd=scratch, env=environment, check=False).returncode != 0:
                 found.append(f"the previous release's tests of milena-{library} fail")
     return found + broker.Milena.wrong
 
@@ -58,11 +64,9 @@ def rustc_flags(libraries: list[str]) -> list[str]:
     return flags
 
 
-def remove_test(tests: Path, test: str) -> None:
+def remove(file: Path, pattern: str) -> None:
     """A test that no longer compiles would otherwise hide the others in its program."""
-    name, _, function = test.partition("::")
-    file = tests / name
-    text, count = re.subn(rf"^(#\[.*\n)+(async )?fn {function}\((.*\n)+?\}}\n", "", file.read_text(), flags=re.MULTILINE)
+    text, count = re.subn(pattern, "", file.read_text(), flags=re.MULTILINE)
     if count != 1:
-        raise LookupError(f"the previous release has no test {test}; remove its exception")
+        raise LookupError(f"the previous release's {file.name} has {count} matches of {pattern}; correct exceptions.toml")
     file.write_text(text)

@@ -1,5 +1,6 @@
 """The sources of the previous release, whose commit `tests/system/cluster/build-release` names."""
 
+import fcntl
 import io
 import re
 import subprocess
@@ -24,10 +25,13 @@ def version() -> str:
 def source() -> Path:
     """Do not change it. The path is stable, so that Cargo compiles the release only once."""
     directory = CACHE / f"source-{commit()}"
-    if not directory.exists():
-        archive = subprocess.run(["git", "archive", commit()], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
-        CACHE.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=CACHE) as scratch, tarfile.open(fileobj=io.BytesIO(archive)) as files:
-            files.extractall(Path(scratch, "source"))
-            Path(scratch, "source").rename(directory)
+    CACHE.mkdir(parents=True, exist_ok=True)
+    # Checks run at once.
+    with open(CACHE / "source.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not directory.exists():
+            archive = subprocess.run(["git", "archive", commit()], cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout
+            with tempfile.TemporaryDirectory(dir=CACHE) as scratch, tarfile.open(fileobj=io.BytesIO(archive)) as files:
+                files.extractall(Path(scratch, "source"))
+                Path(scratch, "source").rename(directory)
     return directory

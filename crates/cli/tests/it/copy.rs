@@ -1,4 +1,5 @@
 //! `milena copy` without a broker or a database.
+#![expect(clippy::disallowed_types, reason = "the test holds a port for another process")]
 
 use std::net::TcpListener;
 

@@ -43,7 +43,7 @@ mod transaction_session;
 pub mod wire;
 
 #[doc(hidden)]
-use milena_support::lock;
+use milena_support::{lock, wall_clock_ms};
 
 pub use budget::MemoryBudget;
 pub use cluster::Node;
@@ -74,9 +74,4 @@ struct Manual;
 fn runtime() -> Result<tokio::runtime::Handle> {
     tokio::runtime::Handle::try_current()
         .map_err(|_| Error::new(ErrorKind::InvalidState, "a client must be created inside a tokio runtime"))
-}
-
-/// Milliseconds since 1970.
-fn wall_clock_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_secs().cast_signed() * 1000 + i64::from(elapsed.subsec_millis()))
 }

@@ -209,9 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_are_latin1() {
-        let properties = Properties::parse(b"a=caf\xe9").unwrap();
-        assert_eq!(properties.get("a"), Some("café"));
+    fn invalid_bytes_are_refused_except_in_a_comment() {
+        assert_eq!(Properties::parse(b"# caf\xe9\na=b").unwrap().get("a"), Some("b"));
+        let error = Properties::parse(b"# caf\xe9\na=caf\xe9").unwrap_err();
+        assert_eq!(error.to_string(), "line 2 is not valid text; save the file as UTF-8");
     }
 
     #[test]

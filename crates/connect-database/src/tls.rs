@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use milena_connect_api::support::read_file;
 use milena_connect_api::{Error, Result};
-use milena_security::tls::pem_certificates;
+use milena_security::tls::{pem_certificates, pem_private_key};
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{self, CertificateError, ClientConfig, DigitallySignedStruct};
@@ -40,7 +39,7 @@ fn certified_key(identity: &Identity, config: &ClientConfig) -> Result<Certified
     let (chain_path, key_path) = (Path::new(&identity.certificate), Path::new(&identity.key));
     let (chain, key) = (read_file(chain_path)?, read_file(key_path)?);
     let chain = pem_certificates(&chain).ok_or_else(|| Error::file(chain_path, "expected certificates in PEM format"))?;
-    let key = PrivateKeyDer::from_pem_slice(&key).ok().or_else(|| PrivateKeyDer::try_from(key).ok());
+    let key = pem_private_key(&key).or_else(|| PrivateKeyDer::try_from(key).ok());
     let key = key.and_then(|key| config.crypto_provider().key_provider.load_private_key(key).ok());
     Ok(CertifiedKey::new(chain, key.ok_or_else(|| Error::file(key_path, "expected an unencrypted private key in PEM or DER format"))?))
 }

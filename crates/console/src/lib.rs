@@ -35,7 +35,7 @@ use std::sync::Arc;
 use milena_config::properties::Properties;
 use milena_gateway::Port;
 pub use milena_gateway::StartError;
-use milena_support::lock;
+use milena_support::{lock, wall_clock_ms as now_ms};
 use tokio::sync::Semaphore;
 
 use crate::session::Sessions;
@@ -108,9 +108,4 @@ impl Console {
             tokio::join!(listener::accept(socket, tls, api::routes(app.clone())), app.sessions.expire_periodically(&app.settings));
         })
     }
-}
-
-/// Milliseconds since 1970.
-fn now_ms() -> i64 {
-    std::time::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis().try_into().unwrap_or(i64::MAX))
 }

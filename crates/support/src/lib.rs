@@ -1,6 +1,7 @@
 //! Small mechanisms that several of Milena's components share. They are not part of the offered API.
 
 mod backoff;
+mod clock;
 mod collect;
 mod limiter;
 mod lock;
@@ -8,6 +9,7 @@ mod lock;
 pub mod s3;
 
 pub use backoff::Backoff;
+pub use clock::wall_clock_ms;
 pub use collect::CollectByInsert;
 pub use limiter::{Counts, Limiter};
 pub use lock::lock;

@@ -267,9 +267,8 @@ fn log_dir_is_obeyed_unless_the_default_directory_holds_data() {
     assert!(exists("first/meta.properties") && !exists("milena-data"));
 
     start("node.id=1").event("listening");
-    let mut broker = start("log.dir=second");
-    let warning = broker.event("configuration_warning");
-    assert!(warning["reason"].as_str().unwrap().starts_with("milena-data already holds"), "{warning}");
-    broker.event("listening");
+    assert_eq!(start("log.dir=second").exit_code(), Some(1));
     assert!(!exists("second"));
+    start("log.dirs=second").event("listening");
+    assert!(exists("second/meta.properties"));
 }

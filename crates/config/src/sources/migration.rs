@@ -46,12 +46,19 @@ pub(super) fn check_directories(
     let directory = unused.unwrap_or(&first.metadata_log_dir).display();
     let log_dirs: Vec<String> = first.log_dirs.iter().map(|path| path.display().to_string()).collect();
     let id = first.node_id;
+    let mut overrides = vec![
+        format!("log.dirs={}", log_dirs.join(",")),
+        format!("metadata.log.dir={}", first.metadata_log_dir.display()),
+        format!("node.id={id}"),
+    ];
+    for name in ["cordoned.log.dirs", "controller.quorum.voters"].into_iter().filter(|name| changed.contains(name)) {
+        overrides.push(format!("{name}={}", first_properties.get(name).unwrap_or_default()));
+    }
     Err(Refusal(format!(
         "{directory} holds the data of node {id}, which this configuration would not use, because of {}. To use the data, add \
-         `--override log.dirs={} --override metadata.log.dir={} --override node.id={id}`. To start without it, move that directory",
+         `--override {}`. To start without it, move that directory, or name another one with `--override log.dirs=DIRECTORY`",
         changed.join(", "),
-        log_dirs.join(","),
-        first.metadata_log_dir.display(),
+        overrides.join(" --override "),
     )))
 }
 

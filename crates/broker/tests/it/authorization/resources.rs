@@ -44,7 +44,7 @@ fn metadata(topic: &str) -> MetadataRequest {
 
 /// The errors of the response in the newest version that has topic names.
 async fn refusals<R: milena_client::wire::Request<Response: std::fmt::Debug>>(client: &mut Client, request: &R) -> Vec<ErrorCode> {
-    errors(&client.call(request, milena_protocol::api::info(R::KEY).accepts.1.min(9)).await.unwrap())
+    errors(&client.call(request, milena_protocol::api::info(R::KEY).accepts.1.min(R::HIGHEST).min(9)).await.unwrap())
 }
 
 #[test]

@@ -55,7 +55,7 @@ fn a_bad_file_changes_nothing() {
     assert_eq!(broker.tool("consumer-groups --list").stdout, "");
 
     broker.write("binary", [0x1f, 0x8b, 8, 0, 0, 0]);
-    broker.tool("topics --list --command-config binary").failed(1, "the file is binary");
+    broker.tool("topics --list --command-config binary").failed(1, "line 1 is not valid text");
     broker.write("secure", "security.protocol=SASL_SSL\n");
     broker.tool("topics --list --command-config secure").failed(1, "sasl.mechanism: GSSAPI");
     broker.write("typo", "request.timout.ms=1\n");

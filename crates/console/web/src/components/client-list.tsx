@@ -117,7 +117,7 @@ function Body({ listing, topic, isFiltered }: { listing: Listing; topic?: string
   if (!listing.supported) {
     return (
       <Empty icon={MonitorSmartphone} title="The brokers cannot tell who their clients are">
-        This needs Milena 0.9.0 or later.
+        This needs Milena, not Apache Kafka.
       </Empty>
     );
   }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use milena_admin::storage::restore::{self, Restored};
-use milena_admin::storage::verify::CallError;
-use milena_admin::storage::verify::{self, Brokers, Depth, Verification};
-use milena_admin::storage::{RestoreOptions, StorageReport, StorageRequest};
+use milena_admin::storage::verify::{self, Brokers, CallError, Depth, Verification};
+use milena_admin::storage::{BackupTopic, OwnerState, RestoreOptions, StorageReport, StorageRequest};
 
 use super::{Status, TestCluster};
 
@@ -26,11 +25,20 @@ impl Brokers for TestCluster {
 }
 
 impl TestCluster {
-    /// As [`restore`](Self::restore), but it does not read the records back.
-    pub async fn start_restore(&self, options: RestoreOptions) -> Result<(), String> {
-        let preview = Box::pin(restore::preview(self, options)).await?;
-        Box::pin(restore::execute(self, preview, false)).await?;
-        restore::finish(self).await
+    /// Restores the metadata with the broker's requests alone. It neither verifies the store nor waits for the partitions.
+    pub async fn start_restore(&self, mut options: RestoreOptions) -> Result<(), String> {
+        let backup = verify::describe(self, &options).await?;
+        let may_expire = |topic: &BackupTopic| topic.has_records && (topic.retention_ms.is_some() || topic.retention_bytes.is_some());
+        options.paused_topics = backup.topics.into_iter().filter(may_expire).map(|topic| topic.name).collect();
+        let request = StorageRequest::Restore { options };
+        loop {
+            let report = self.call(self.broker_ids()[0], &request).await?;
+            match (report.owner, report.refusal) {
+                (Some(OwnerState::Undecided { .. }), _) => self.os.clock.sleep(Duration::from_millis(500)).await,
+                (_, Some(refusal)) => return Err(refusal),
+                (_, None) => return restore::finish(self).await,
+            }
+        }
     }
 
     /// Restores the metadata and the records, and reads the records back. Groups, schemas and connectors are not reconciled.

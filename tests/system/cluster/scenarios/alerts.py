@@ -19,6 +19,7 @@ from confluent_kafka.admin import NewTopic
 from rig.cluster import disks, wire
 from rig.cluster.bucket import TIER_OPTIONS
 from rig.cluster.fixture import new_cluster, start_workload
+from rig.cluster.launch import REPOSITORY
 from rig.cluster.nodes import Cluster, Node
 from rig.cluster.prometheus import RULES, Prometheus, accelerated, expose_metrics, get, scrape
 from rig.cluster.support import TIMEOUT_SECONDS, Context, Failure, check, wait_for
@@ -420,7 +421,7 @@ def alerts_stay_quiet(context: Context) -> None:
         node.stop()
         node.start()
         workload.wait_until_recovered()
-    panels = json.loads(RULES.with_name("milena.json").read_text())["panels"]
+    panels = json.loads(RULES.with_name("dashboard.json").read_text())["panels"]
     for target in (target for panel in panels for target in panel.get("targets", [])):
         prometheus.query(re.sub(r"\$\w+", ".*", target["expr"].replace("$__rate_interval", "1m")))
     # The machine's own disk may be nearly full.
@@ -511,7 +512,7 @@ def kafka_names(context: Context) -> None:
     check(total('milena_client_fetch_bytes_total{user="ANONYMOUS",client_id="billing"}') == size, "the consumer's bytes differ")
     check(total('milena_client_produce_bytes_total{user="ANONYMOUS",client_id="shop"}') > size, "the producer's bytes differ")
     compare_with_the_kernel(cluster.nodes[1])
-    documented = RULES.parents[1].joinpath("reference", "kafka-metrics.md").read_text()
+    documented = REPOSITORY.joinpath("docs/reference/kafka-metrics.md").read_text()
     names = {series.partition("{")[0] for page in pages for series in page if series.startswith("kafka_")}
     missing = {name for name in names if re.sub("_total$|persec$", "", name).rsplit("_", 1)[1] + "`" not in documented}
     check(not missing, f"the manual lacks {missing}")

@@ -77,6 +77,7 @@ pub struct ConsumerConfig {
     assignors: Option<Vec<Assignor>>,
     prefers_cooperative: bool,
     pub(super) tracks_paused_lag: bool,
+    pub(super) fails_out_of_range: bool,
     pub(super) custom_assignor: Option<Arc<dyn CustomAssignor>>,
     session_timeout: Option<Duration>,
     heartbeat_interval: Option<Duration>,
@@ -161,6 +162,7 @@ impl ConsumerConfig {
             assignors: None,
             prefers_cooperative: false,
             tracks_paused_lag: true,
+            fails_out_of_range: false,
             custom_assignor: None,
             session_timeout: None,
             heartbeat_interval: None,
@@ -254,6 +256,13 @@ impl ConsumerConfig {
     #[must_use]
     pub fn auto_offset_reset(mut self, reset: OffsetReset) -> Self {
         self.offset_reset = reset;
+        self
+    }
+
+    /// Makes a position outside its partition an error, so that `auto.offset.reset` applies only where there is no position.
+    #[doc(hidden)]
+    pub fn fail_out_of_range(mut self) -> Self {
+        self.fails_out_of_range = true;
         self
     }
 

@@ -278,6 +278,7 @@ impl State {
                 partition.retry_at = Some(partition.backoff.next_attempt());
                 partition.waiting = None;
             }
+            Some(ErrorCode::OffsetOutOfRange) if config.fails_out_of_range => self.fail(name, error.with_kind(ErrorKind::NoOffset)),
             Some(ErrorCode::OffsetOutOfRange) if config.offset_reset == OffsetReset::None => {
                 self.fail(
                     name,

@@ -76,12 +76,13 @@ def route_an_outbox_backlog(pipeline: Pipeline) -> None:
     assert ("outbox_backlog_unordered" in pipeline.log()) != is_postgres
 
 
-def report_a_deferrable_key(pipeline: Pipeline) -> None:
+def leave_out_a_deferrable_key(pipeline: Pipeline) -> None:
     table = "CREATE TABLE steps (place int PRIMARY KEY DEFERRABLE); ALTER TABLE steps REPLICA IDENTITY FULL"
     pipeline.database.sql(f"{table}; INSERT INTO steps VALUES (1)")
     capture(pipeline, "steps", "steps", {})
-    until("the warning", lambda: "table_key_deferrable" in pipeline.log())
-    assert set(re.findall(r"table_key_deferrable.*public\.(\w+)", pipeline.log())) == {"steps"}
+    until("the row", lambda: rows(pipeline, "steps", "steps"))
+    consume = "consume --topic steps.public.steps --from-beginning --max-messages 1 --formatter-property print.key=true"
+    assert pipeline.site.tool(pipeline.bootstrap, consume)[0].startswith("null\t")
 
 
 def migrate_under_avro(pipeline: Pipeline) -> None:
@@ -200,7 +201,7 @@ def run(site: Site, database: Database, cases: list[Callable[[Pipeline], None]])
 
 
 SHARED = [change_the_key_during_an_incremental_snapshot, route_an_outbox_backlog]
-POSTGRES = [*SHARED, report_a_deferrable_key]
+POSTGRES = [*SHARED, leave_out_a_deferrable_key]
 # The crates' own tests cover these in CI.
 MIGRATIONS = [lose_the_publication, migrate_under_avro]
 CHECKS: dict[str, Callable[[Site], None]] = {

@@ -1,4 +1,4 @@
-"""Capture reports each change that the log lacks, and each value that its field cannot hold in full."""
+"""Capture reports each change that the log lacks."""
 
 import re
 from collections.abc import Callable, Iterable
@@ -71,30 +71,9 @@ def change_the_key_behind_a_backlog(pipeline: Pipeline) -> None:
         INSERT INTO k_coded VALUES (1, 1);
     """)
     pipeline.rest.call("PUT", "/connectors/backlog/resume")
-    wait_for_warnings(pipeline, ["table_key_newer_than_change.*k_moved", "generated_column_not_logged.*k_sums.*twice"])
-    wait_for_warnings(pipeline, ['table_key_not_logged.*k_coded.*"id"'])
-    assert not re.search("WARN.*k_kept", pipeline.log())
-
-
-def lose_parts_of_values(pipeline: Pipeline) -> None:
-    """Each column has a twin with a value that its field holds."""
-    database = pipeline.database
-    kinds = {"decimal(30,2)": ("1234567890123456789.01", "1.25"), "time(6)": ("'10:00:00.000001'", "'10:00:00.001'")}
-    if isinstance(database, Postgres):
-        kinds |= {"int[]": ("'[0:1]={1,2}'", "'{1,2}'"), "varbit(1)": ("''", "'0'"), "varbit": ("'01'", "'10'")}
-        kinds |= {"timetz": ("'24:00+00'", "'23:00+00'"), "interval": ("'1 month'", "'720:01'"), "interval(6)": ("'1 day'", "'24:00'")}
-    else:
-        kinds |= {"date": ("'0000-00-00'", "'2020-01-01'"), "datetime": ("'0001-01-01'", "'0100-01-01'")}
-    columns = ", ".join(f"lost{index} {kind}, kept{index} {kind}" for index, kind in enumerate(kinds))
-    values = ", ".join(value for pair in kinds.values() for value in pair)
-    key = "timestamp" if isinstance(database, Postgres) else "datetime(6)"
-    database.sql(f"CREATE TABLE lossy (at {key} PRIMARY KEY, {columns}); INSERT INTO lossy VALUES ('2020-01-01 00:00:00.000001', {values})")
-    modes = {"time.precision.mode": "connect", "decimal.handling.mode": "double"}
-    for name in ("lossy", "second"):
-        capture(pipeline, name, "lossy", modes | ({"interval.handling.mode": "numeric"} if isinstance(database, Postgres) else {}))
-        wait_for_warnings(pipeline, [f'{name}-0.*value_altered.*lossy.*"lost{index}"' for index in range(len(kinds))])
-    wait_for_warnings(pipeline, ['value_altered.*lossy.*"at".*two rows can have the same record key'])
-    assert not re.search('value_altered.*"kept', pipeline.log())
+    wait_for_warnings(pipeline, ["table_changed_outside_log.*k_moved.*key is newer", "generated_column_not_logged.*k_sums.*twice"])
+    wait_for_rows(pipeline, "backlog", "k_coded", 1)
+    assert not re.search("WARN.*k_(kept|coded)", pipeline.log())
 
 
 def page_by_keys_without_a_unique_unicode_form(pipeline: Pipeline) -> None:
@@ -146,10 +125,10 @@ def change_rows_without_row_events(pipeline: Pipeline) -> None:
     wait_for_rows(pipeline, "moves", "s_plain", 1)
     database.sql("""
         RENAME TABLE s_swapped TO old, shadow TO s_swapped; ALTER TABLE s_parts EXCHANGE PARTITION p WITH TABLE spare;
-        TRUNCATE s_child; SET binlog_format = STATEMENT; UPDATE front SET n = 2;
+        TRUNCATE s_calm; SET binlog_format = STATEMENT; UPDATE front SET n = 2;
     """)
     events = ["table_changed_outside_log.*s_swapped", "table_changed_outside_log.*s_parts", "statement_not_captured.*front"]
-    events += ["table_cascades_not_logged.*s_child", "table_changed_outside_log.*s_child.*truncated"]
+    events += ["table_cascades_not_logged.*s_child"]
     wait_for_warnings(pipeline, [f"moves.*{event}" for event in events])
     cascade = "FOREIGN KEY (parent) REFERENCES s_plain (id) ON DELETE"
     database.sql(f"""
@@ -171,8 +150,8 @@ def mysql_reports(site: Site) -> None:
     run(site, database, MYSQL)
 
 
-POSTGRES = [leave_the_publication, change_the_key_behind_a_backlog, lose_parts_of_values]
-MYSQL = [lose_parts_of_values, page_by_keys_without_a_unique_unicode_form, read_rare_values_alike, change_rows_without_row_events]
+POSTGRES = [leave_the_publication, change_the_key_behind_a_backlog]
+MYSQL = [page_by_keys_without_a_unique_unicode_form, read_rare_values_alike, change_rows_without_row_events]
 CHECKS: dict[str, Callable[[Site], None]] = {
     "postgres_reports": lambda site: run(site, Postgres(site), POSTGRES),
     "postgres18_reports": lambda site: run(site, Postgres18(site), POSTGRES),

@@ -45,8 +45,8 @@ POSTGRES = {
     "mood[]": ("'{sad,\"so, so\"}'", "'{}'"),
 }
 
-# Debezium's records lack trailing zeros, leading zero bits and time zones; see `postgres_records.jsonl`. Each expression gives the copy.
-POSTGRES_COPIES = {"numeric": "trim_scale({})", "varbit": "ltrim({}::text, '0')", "timetz": "{} AT TIME ZONE 'UTC'"}
+# Debezium's records lack trailing zeros; see `postgres_records.jsonl`. Each expression gives the copy.
+POSTGRES_COPIES = {"numeric": "trim_scale({})"}
 
 MARIADB = {
     "boolean": ("true", "false"),

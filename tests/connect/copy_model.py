@@ -12,7 +12,7 @@ from collections.abc import Callable
 from capture import Pipeline
 from copies import SIGNALS, change_the_key, copy_again, migrate_while_stopped, start_copy
 from databases import Database, MariaDb, MySql, Postgres
-from rig.servers import TIMEOUT_SECONDS, Site, stop, until
+from rig.servers import Site, stop, until
 from sink_cases import wait_for_rows
 from table_readers import Reader, Rows
 from tables import by_id, metadata, new_lake, start
@@ -25,7 +25,7 @@ class Model:
         self.pipeline, self.database, self.random = pipeline, pipeline.database, random.Random(seed)
         # The type of each column besides the key and the name.
         self.columns: dict[str, str] = {}
-        self.last_number, self.warnings_followed, self.remedies = 0, 0, 0
+        self.last_number = 0
         self.table = new_lake(pipeline.site) / "t"
         self.readers = [Reader(pipeline.site, library) for library in ("duckdb", "pyiceberg")]
 
@@ -102,7 +102,7 @@ class Model:
             self.database.sql(f"ALTER TABLE t {verb} {wider}")
 
     def settle(self) -> None:
-        """The copy becomes equal. If it needs a snapshot for that, a warning since the last one has said so."""
+        """The copy becomes equal."""
         self.write()
         # Until a row has them, the copy lacks the newest columns.
         marker = self.insert_marker()
@@ -111,18 +111,13 @@ class Model:
         query = f"SELECT {', '.join(['id', *self.columns])} FROM t ORDER BY id"
         until("the commit", lambda: self.readers[0].attempt(self.table, f"id = {marker}", "id") == [{"id": marker}])
         until("the table's keys", lambda: self.is_table_equal(["id", "name"]))
-        if self.database.sql(query) != self.database.sql(query, "target") or not self.is_table_equal(["id", *self.columns]):
-            until("a warning about the difference", lambda: self.warning_count() > self.warnings_followed)
-            self.warnings_followed, self.remedies = self.warning_count(), self.remedies + 1
-            copy_again(self.pipeline, "t")
-            self.pipeline.wait_for_copy(query)
-            until("the table", lambda: self.is_table_equal(["id", *self.columns]))
+        self.pipeline.wait_for_copy(query)
+        until("the table", lambda: self.is_table_equal(["id", *self.columns]))
 
     def replace_rows(self) -> None:
-        """Writes go on while a signal empties both copies and fills them again."""
-        copy_again(self.pipeline, "t", truncate=True)
+        """Writes go on while a repair replaces the rows of both copies."""
+        self.pipeline.put("in", self.pipeline.rest.call("GET", "/connectors/in/config")[1] | {"repair.request": "1:.*"})
         self.write()
-        until("the truncation", lambda: any(event["op"] == "t" for event in self.pipeline.events("t")))
         self.settle()
 
     def check_snapshots(self) -> int:
@@ -148,16 +143,9 @@ class Model:
         return len(snapshots)
 
     def change_the_key(self) -> None:
-        """The SQL copy has a unique index on the new key, and goes on. The Iceberg sink stops, and its remedy leads to an equal table."""
+        """A repair gives both copies the new key."""
         change_the_key(self.database, "t", "name")
         self.insert_marker()
-        assert self.table_process.wait(TIMEOUT_SECONDS) == 1
-        option = "consumer.override.auto.offset.reset=latest"
-        assert re.search(f"write to a new table with {option}.*again with a snapshot", self.pipeline.log())
-        self.table = self.table.with_name("rekeyed")
-        self.start_table(f"-c {option}")
-        until("the new table", lambda: self.insert_marker() and self.table.exists())
-        copy_again(self.pipeline, "t")
         self.pipeline.wait_for_copy(f"SELECT {', '.join(['id', 'name', *self.columns])} FROM t ORDER BY id")
         until("the commit", lambda: not isinstance(self.readers[0].attempt(self.table), str))
         until("the table", lambda: self.is_table_equal(["id", "name", *self.columns]))
@@ -167,9 +155,6 @@ class Model:
         values = ", ".join([str(marker), f"'m{marker}'", *map(self.value, self.columns.values())])
         self.database.sql(f"INSERT INTO t ({', '.join(['id', 'name', *self.columns])}) VALUES ({values})")
         return marker
-
-    def warning_count(self) -> int:
-        return len(re.findall("table_changed_outside_log|earlier rows (?:may )?have a null|is a renamed column", self.pipeline.log()))
 
 
 def check_model(site: Site, database: Database) -> None:
@@ -193,7 +178,6 @@ def check_model(site: Site, database: Database) -> None:
         model.kill()
         model.settle()
     model.replace_rows()
-    print(f"  {model.remedies} incremental snapshots were needed, each after a warning")
     print(f"  DuckDB and PyIceberg have read all {model.check_snapshots()} snapshots of the Iceberg table")
     model.change_the_key()
     stop(pipeline.worker)

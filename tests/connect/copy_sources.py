@@ -180,7 +180,6 @@ def excluded_columns(site: Site, database: Postgres | MySql) -> None:
     database.sql("UPDATE t SET n = 2, by_sink = 2, by_capture = 2")
     copy.finish("--again", "t", *exclusions)
     assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT id, n, 1, 1 FROM t")
-    assert "remove repair.atomic=false" in copy.run("--to-end", "--source-option", "repair.atomic=false").stdout
     assert copy.run("--to-end", "--again", "t").returncode == 0
     assert database.sql("SELECT * FROM t", "target") == database.sql("SELECT * FROM t")
 
@@ -315,7 +314,7 @@ def postgres_shared_publication(site: Site) -> None:
     wait_for_ids("logs.logs.rest", 1)
     database.sql("INSERT INTO hr.staff VALUES (2); CREATE TABLE visits (id int); INSERT INTO visits VALUES (1), (2)")
     wait_for_ids("hr.hr.staff", 2)
-    pipeline.wait_for_failure("shop", "public.visits")
+    wait_for_ids("shop.public.orders", 1)
     assert [job.get("trace") for name in ("hr", "logs") for job in pipeline.rest.jobs(name)] == [None] * 4
     stop(pipeline.worker)
     database.sql("ALTER TABLE visits ADD PRIMARY KEY (id)")

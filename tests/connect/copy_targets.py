@@ -178,7 +178,7 @@ def busy_target(site: Site, database: Database) -> None:
 
 
 def unprivileged_repair(site: Site, database: Database) -> None:
-    """A user that may not create or drop a stage repairs the table in place."""
+    """The table keeps its rows while the user may not create or drop a stage."""
     database.add_user("writer")
     if isinstance(database, Postgres):
         table = "staff.orders"
@@ -192,15 +192,16 @@ def unprivileged_repair(site: Site, database: Database) -> None:
     database.sql(f"{schema} INSERT INTO {table} VALUES (1, 1)")
     copy = Copy(site, site.broker(), database, database, "sql", *QUICK)
     copy.log_in("target", "writer")
-    assert "sink_repair_not_atomic" not in copy.finish()
+    copy.finish()
     database.sql(f"ALTER TABLE {table} DROP COLUMN old; INSERT INTO {table} VALUES (2)")
-    assert "sink_repair_not_atomic" in copy.finish()
-    assert database.sql(f"SELECT * FROM {table} ORDER BY id", "target") == ["1", "2"] and database.sql(STAGES, "target") == []
+    assert "needs the right to create and drop tables" in copy.run("--to-end").stdout
+    assert database.sql(f"SELECT * FROM {table}", "target") == ["1|1"]
     if isinstance(database, Postgres):
         database.sql("GRANT CREATE ON SCHEMA staff TO writer", "target")
     else:
         database.sql("GRANT DROP ON target.* TO writer@'127.0.0.1'")
-    assert "sink_repair_not_atomic" not in copy.finish("--again", "orders")
+    copy.finish()
+    assert database.sql(f"SELECT * FROM {table} ORDER BY id", "target") == ["1", "2"] and database.sql(STAGES, "target") == []
 
 
 def postgres_excluded_truncation(site: Site) -> None:

@@ -9,11 +9,12 @@ import debezium
 from databases import MariaDb, MySql
 from mysql_capture import ACCOUNT
 from mysql_cases import CASES
-from postgres_records import describe
+from postgres_records import AS_DEBEZIUM, Differences, assert_equal, describe
 from rig.servers import Site, stop, until
 
 # The members whose values depend on the run. Only whether they are null is compared.
 PLACES = re.compile(r'"(gtid|pos|thread)":("[^"]*"|\d+)|"(id)":"(?:[0-9a-f-]{36}:\d+|0-1-\d+)"')
+DIFFERENCES: Differences = {"zeros.zeros.t": "id a b c d"}
 
 
 def capture_cases(site: Site, kind: type[MariaDb], implementation: str) -> list[str]:
@@ -21,7 +22,7 @@ def capture_cases(site: Site, kind: type[MariaDb], implementation: str) -> list[
     database, bootstrap, name = kind(site, "database", "--default-time-zone=+00:00"), site.broker(), kind.__name__
     database.sql(f"GRANT ALL ON *.* TO {ACCOUNT}")
     process, rest = debezium.worker(site, implementation, bootstrap, {})
-    common = database.login() | {
+    common = database.login() | AS_DEBEZIUM | {
         "connector.class": f"io.debezium.connector.{name.lower()}.{name}Connector",
         "include.schema.changes": False,
     }
@@ -67,13 +68,7 @@ def record(site: Site, kind: type[MariaDb]) -> None:
 
 
 def compare(site: Site, kind: type[MariaDb]) -> None:
-    ours, theirs = capture_cases(site, kind, "milena"), recorded(kind).read_text().splitlines()
-    for line, other in zip(ours, theirs, strict=False):
-        if line != other:
-            start = max(0, next(index for index, pair in enumerate(zip(line, other, strict=False)) if pair[0] != pair[1]) - 100)
-            print(f"  {line[:50]}\n    milena   {line[start : start + 300]}\n    debezium {other[start : start + 300]}")
-    assert ours == theirs, f"{len(ours)} records against Debezium's {len(theirs)}"
-    print(f"  {len(ours)} records equal Debezium's")
+    assert_equal(capture_cases(site, kind, "milena"), recorded(kind), DIFFERENCES)
 
 
 CHECKS: dict[str, Callable[[Site], None]] = {

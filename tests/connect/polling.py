@@ -228,7 +228,7 @@ def take_over_from_confluent(pipeline: Pipeline) -> None:
     expect(pipeline, ["taken.taken"], [3, 4, 5])
     expect(pipeline, ["fresh.taken"], [5])
     assert first(pipeline, "taken.taken", 1)[0]["payload"]["at"] == 1577836800123
-    assert re.search("value_altered.*taken.*cut to milliseconds", pipeline.log()) and "db.timezone" not in doubts(pipeline, "taken")
+    assert "db.timezone" not in doubts(pipeline, "taken")
     poll(pipeline, "taken", options | {"timestamp.column.name": "at"})
     pipeline.wait_for_failure("taken", "the offset is for the columns")
 
@@ -240,15 +240,21 @@ def say_what_is_unknown(pipeline: Pipeline) -> None:
     database.sql(f"CREATE TABLE handmade (id int PRIMARY KEY, at {'timestamp' if is_postgres else 'datetime'}, n int)")
     database.sql("CREATE VIEW seen AS SELECT * FROM known; INSERT INTO known (id, n) VALUES (9, 1)")
     lax = BY_TIME | {"table.whitelist": "handmade", "validate.non.null": "false"}
+    poll(pipeline, "zoneless", lax)
+    pipeline.wait_for_failure("zoneless", "set db.timezone")
     cases = {
         "numbered": (BY_ID | {"table.whitelist": "handmade"}, ["does not assign the incrementing"]),
-        "stamped": (lax, ["does not assign the timestamp", "can be null", "differs from db.timezone"]),
+        "stamped": (lax | {"db.timezone": "UTC"}, ["does not assign the timestamp", "can be null"]),
         "view": (BY_ID | {"table.whitelist": "seen", "table.types": "VIEW"}, ["query or view"]),
         "blind": (BY_TIME | READER | {"table.whitelist": "known"}, ["pg_read_all_stats" if is_postgres else "grant PROCESS"]),
     }
     if is_postgres:
         database.sql("CREATE TABLE cached (id int GENERATED ALWAYS AS IDENTITY (CACHE 20))")
         cases["cached"] = ({"mode": "incrementing", "table.whitelist": "cached"}, ["CACHE 1"])
+    refused = "cached" if is_postgres else "blind"
+    poll(pipeline, refused, cases[refused][0])
+    pipeline.wait_for_failure(refused, "accept that by setting late.commit.wait.ms")
+    cases[refused][0].update({"late.commit.wait.ms": "1000"})
     for name, (options, _) in cases.items():
         poll(pipeline, name, options)
     poll(pipeline, "nullable", BY_TIME | {"table.whitelist": "handmade"})
@@ -259,8 +265,10 @@ def say_what_is_unknown(pipeline: Pipeline) -> None:
     pipeline.wait_for_failure("nullable", "validate.non.null=false")
     pipeline.wait_for_failure("absent", "no table is selected")
     first(pipeline, "reset.known", 1)
-    database.sql("UPDATE known SET id = 1")
-    until("the warning", lambda: "source_offset_ahead" in pipeline.log())
+    database.sql("DELETE FROM known")
+    until("the empty table", lambda: "highest_left" in json.dumps(pipeline.rest.call("GET", "/connectors/reset/offsets")[1]))
+    database.sql("INSERT INTO known (id, n) VALUES (1, 1)")
+    pipeline.wait_for_failure("reset", "the IDs have started again")
 
 
 def notice_other_rows(pipeline: Pipeline) -> None:

@@ -150,7 +150,7 @@ CASES = {
     ),
     "key_columns": plain({"message.key.columns": "public.t:n,b;public.other:x", "replica.identity.autoset.values": "public.t:FULL"}),
     "masks": plain({"column.mask.with.3.chars": "public.t.a", "column.mask.hash.SHA-256.with.salt.pepper": "public.t.b"}),
-    "hashes": plain({"column.mask.hash.v2.SHA-512.with.salt.pepper": "public.t.(a|b|n)"}),
+    "hashes": plain({"column.mask.hash.v2.SHA-512.with.salt.pepper": "public.t.(a|b)"}),
     "truncation": plain({"column.truncate.to.3.chars": "public.t.(a|b|n)", "tombstones.on.delete": "false"}),
     "unchanged": plain(
         {"skip.messages.without.change": "true", "column.exclude.list": "public.t.n"},

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import re
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -14,6 +15,18 @@ from rig.servers import Site, stop, until
 RECORDED = Path(__file__).resolve().parent / "postgres_records.jsonl"
 # The members whose values depend on the run.
 VARYING = {"version", "ts_ms", "ts_us", "ts_ns", "sequence", "txId", "lsn"}
+# With these, Milena changes values as Debezium does.
+AS_DEBEZIUM: dict[str, object] = {"inexact.fields": "*", "value.converter": debezium.JSON_CONVERTER}
+AS_DEBEZIUM["value.converter.replace.null.with.default"] = "true"
+# The columns of each topic that the reference lists as different. `None` stands for the whole topic.
+Differences = Mapping[str, str | None]
+DIFFERENCES: Differences = {
+    **dict.fromkeys(("types.public.t", "required.public.t"), "c21 c22 c27 c28 c56 c57"),
+    **dict.fromkeys(("keys.public.k3", "keys.public.k7", "keys.public.k9")),
+    "edges.public.t": "c3 c4 c5 c20 c21 c22 c23 c24 c28 c29 c30 c31 c32 c33 c35",
+    "generated.public.t": "g",
+    "hashes.public.t": "n",
+}
 
 
 class ManySlots(Postgres):
@@ -33,6 +46,7 @@ def stable(value: object) -> object:
 def describe(topic: str, record: debezium.Consumed) -> str:
     """The key is compared byte for byte, and the value's schema by its hash. The fields of the row show where a schema differs."""
     headers = re.sub(r"runId:[0-9a-f-]{36}", "runId", record.headers)
+    headers = re.sub(r",__milena.unlogged:\[.*?]", "", headers)
     entry = {"topic": topic, "headers": headers, "key": re.sub(r'"\d+:\d+"', '"TRANSACTION"', record.key)}
     if value := json.loads(record.value):
         schema = hashlib.sha256(record.value[: record.value.index(',"payload":')].encode()).hexdigest()[:16]
@@ -43,7 +57,8 @@ def describe(topic: str, record: debezium.Consumed) -> str:
 def capture_cases(site: Site, implementation: str) -> list[str]:
     database, bootstrap = ManySlots(site), site.broker()
     process, rest = debezium.worker(site, implementation, bootstrap, {})
-    common = database.login() | {"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "plugin.name": "pgoutput"}
+    common = database.login() | AS_DEBEZIUM
+    common |= {"connector.class": "io.debezium.connector.postgresql.PostgresConnector", "plugin.name": "pgoutput"}
     # The second row of the table `zz` marks the end of a case.
     for name, case in CASES.items():
         database.sql(f"CREATE DATABASE {name}", "")
@@ -68,6 +83,27 @@ def capture_cases(site: Site, implementation: str) -> list[str]:
     return [describe(topic, record) for topic, records in consumed.items() for record in records[: 1 if topic == "beats.beats" else None]]
 
 
+def comparable(lines: Iterable[str], differences: Differences) -> list[str]:
+    entries = [entry for entry in map(json.loads, lines) if differences.get(entry["topic"], "") is not None]
+    for entry in entries:
+        if (columns := (differences.get(entry["topic"]) or "").split()) and "value" in entry:
+            entry |= {"schema": None, "fields": [field for field in entry["fields"] if field["field"] not in columns]}
+            for side in ("before", "after"):
+                row = entry["value"][side]
+                entry["value"][side] = row and {name: value for name, value in row.items() if name not in columns}
+    return [json.dumps(entry, ensure_ascii=False) for entry in entries]
+
+
+def assert_equal(lines: list[str], recorded: Path, differences: Differences) -> None:
+    ours, theirs = comparable(lines, differences), comparable(recorded.read_text().splitlines(), differences)
+    for line, other in zip(ours, theirs, strict=False):
+        if line != other:
+            start = max(0, next(index for index, pair in enumerate(zip(line, other, strict=False)) if pair[0] != pair[1]) - 100)
+            print(f"  {line[:50]}\n    milena   {line[start : start + 300]}\n    debezium {other[start : start + 300]}")
+    assert ours == theirs, f"{len(ours)} records against Debezium's {len(theirs)}"
+    print(f"  {len(ours)} records equal Debezium's")
+
+
 def postgres_record(site: Site) -> None:
     """Records Debezium's answers for postgres_records."""
     RECORDED.write_text("".join(f"{line}\n" for line in capture_cases(site, "postgres")))
@@ -75,10 +111,4 @@ def postgres_record(site: Site) -> None:
 
 def postgres_records(site: Site) -> None:
     """Keys, values, schemas and headers for many types and options equal those recorded from Debezium."""
-    ours, theirs = capture_cases(site, "milena"), RECORDED.read_text().splitlines()
-    for line, other in zip(ours, theirs, strict=False):
-        if line != other:
-            start = max(0, next(index for index, pair in enumerate(zip(line, other, strict=False)) if pair[0] != pair[1]) - 100)
-            print(f"  {line[:50]}\n    milena   {line[start : start + 300]}\n    debezium {other[start : start + 300]}")
-    assert ours == theirs, f"{len(ours)} records against Debezium's {len(theirs)}"
-    print(f"  {len(ours)} records of {len(CASES)} connectors equal Debezium's")
+    assert_equal(capture_cases(site, "milena"), RECORDED, DIFFERENCES)

@@ -15,7 +15,7 @@ from rig.servers import Site, stop, until
 from sink_cases import TOLERANT, Column, produce, struct, wait_for_rows
 
 EPOCH = datetime(1970, 1, 1)
-# The most by which a time may change after a warning.
+# The most by which a time may change in a column with fewer digits.
 ROUNDING = timedelta(microseconds=999_999)
 POSTGRES_TYPES = """smallint; integer; bigint; numeric; numeric(10,2); numeric(5,-2); cents; money; real; double precision; date; timestamp;
     timestamp(0); timestamptz(3); time; time(0); text; varchar(3); name; "char"; numeric(10,2)[]"""
@@ -119,12 +119,11 @@ def write_every_value_to_every_type(pipeline: Pipeline) -> None:
     consume = f"consume --topic inexact --from-beginning --max-messages {len(cases) - len(stored)} --formatter-property print.headers=true"
     letters = "\n".join(pipeline.site.tool(pipeline.bootstrap, consume))
     refused = dict(re.findall(r"errors\.offset:(\d+),.*?exception\.message:([^\t]*)\t", letters))
-    problems, log = [], pipeline.log()
+    problems = []
     for number, (index, sample) in enumerate(cases):
         text = stored.get(str(number))
         case = f"{sample.field} in {types[index]}"
-        is_reported = f'field="c{index}" change="a fraction of a second was rounded' in log
-        if text is not None and not is_exact(sample, types[index], text, ROUNDING if is_reported else timedelta()):
+        if text is not None and not is_exact(sample, types[index], text, ROUNDING):
             problems.append(f"{case} became {text!r}")
         elif text is None and types[index] in sample.homes.split("; "):
             problems.append(f"{case} was refused: {refused[str(number)]}")
@@ -150,7 +149,6 @@ def widen_columns(pipeline: Pipeline) -> None:
     pipeline.sink("grown", {"topics": "grown", "widen.columns": "true"})
     condition = "(price, weight, lat, due) IN ((1.5, 1, 1.5, '2024-01-01'), (0.0049, 0.25, 52.520008123456, '2024-05-06 17:30:00'))"
     wait_for_rows(pipeline, f"SELECT id FROM grown WHERE {condition} ORDER BY 1", ["1", str(2**40)])
-    assert re.findall('value_altered schema="grown" field="(\\w+)"', pipeline.log()) == ["lat"] * (not is_postgres)
     assert database.sql("INSERT INTO grown (id) VALUES (3); SELECT id FROM grown WHERE price = 7", "target") == ["3"]
     for price in ("NULL", "-1"):
         assert database.attempt(f"INSERT INTO grown (id, price) VALUES (4, {price})", "target").returncode, f"the column took {price}"
@@ -175,19 +173,17 @@ def round_only_listed_fields(pipeline: Pipeline) -> None:
     pipeline.sink("rounded", {"topics": "rounded", "inexact.fields": "rounded:a"})
     pipeline.wait_for_failure("rounded", "add b to inexact.fields")
     wait_for_rows(pipeline, "SELECT id, a FROM rounded", ["1|0.3"])
-    assert re.search("value_altered.*rounded", pipeline.log())
 
 
-def report_missing_values_and_rows(pipeline: Pipeline) -> None:
+def refuse_new_rows_with_missing_values(pipeline: Pipeline) -> None:
     pipeline.database.sql("CREATE TABLE docs (id int PRIMARY KEY, views int, body text, summary text)", "target")
     unavailable = "__debezium_unavailable_value"
     produce(pipeline, "docs", [{"id": 1, "views": 1, "body": unavailable}, {"id": 2, "summary": unavailable}])
-    produce(pipeline, "updates", [{"id": 3, "views": 1}])
     pipeline.sink("docs", {"topics": "docs"})
-    pipeline.sink("updates", {"topics": "updates", "collection.name.format": "docs", "insert.mode": "update"})
-    wait_for_rows(pipeline, "SELECT id FROM docs ORDER BY 1", ["1", "2"])
-    for report in ("body.*inserted without", "summary.*inserted without", "an update matched no row"):
-        until(report, lambda report=report: re.search(f"value_altered.*{report}", pipeline.log()))  # type: ignore[misc]
+    pipeline.wait_for_failure("docs", "adding body to inexact.fields")
+    pipeline.sink("docs", {"topics": "docs", "inexact.fields": "body"})
+    pipeline.wait_for_failure("docs", "adding summary to inexact.fields")
+    wait_for_rows(pipeline, "SELECT id FROM docs WHERE body IS NULL", ["1"])
 
 
 def named(name: str, fields: dict[str, Any]) -> str:
@@ -219,25 +215,24 @@ def refuse_duplicate_keys(pipeline: Pipeline) -> None:
     pipeline.wait_for_failure("pairs", "field v: the map has one key twice")
 
 
-def report_unapplied_events(pipeline: Pipeline) -> None:
+def append_events_on_request(pipeline: Pipeline) -> None:
     events = [named("db.keyless.Envelope", {"op": op, "after": nested({"id": 1})}) for op in "cdtu"]
     pipeline.site.tool(pipeline.bootstrap, "produce --topic keyless", "\n".join(events))
     pipeline.sink("keyless", {"topics": "keyless", "insert.mode": "insert", "primary.key.mode": "none", "delete.enabled": "false"})
     wait_for_rows(pipeline, "SELECT id FROM keyless", ["1", "1"])
-    assert re.findall(r"value_altered.*keyless.Envelope.* (\w+) event was", pipeline.log()) == ["delete", "truncate", "update"]
 
 
 def apply_a_compacted_delete(pipeline: Pipeline) -> None:
-    """Only the tombstone of row 2 is left, and no event names the table of the other key schema."""
+    """Only the tombstone of row 2 is left, and nothing names the table of the other key schema."""
     pipeline.database.sql("CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (2), (4)", "target")
     event = named("db.users.Envelope", {"op": "c", "after": nested({"id": 3}), "source": nested({"table": "users"})})
     lines = [f"{named('db.users.Key', {'id': 3})}\t{event}"]
-    lines += [f"{named('db.users.Key', {'id': 2})}\tnull", f"{named('db.other.Key', {'id': 4})}\tnull"]
+    lines += [f"{named('db.users.Key', {'id': 2})}\tnull", f"{named('other.Key', {'id': 4})}\tnull"]
     command = "produce --topic compacted --reader-property parse.key=true --reader-property null.marker=null"
     pipeline.site.tool(pipeline.bootstrap, command, "\n".join(lines))
     pipeline.sink("compacted", {"topics": "compacted", "collection.name.format": "${source.table}"})
     wait_for_rows(pipeline, "SELECT id FROM users ORDER BY 1", ["3", "4"])
-    until("the warning", lambda: re.search(r"sink_tombstones_not_applied.*compacted-0.*\[2\]", pipeline.log()))
+    pipeline.wait_for_failure("compacted", "add compacted-0@2 to errors.skip.records")
 
 
 def refuse(pipeline: Pipeline, table: str, columns: str, rows: list[dict[str, Any]]) -> None:
@@ -258,32 +253,39 @@ def check_inner_values(pipeline: Pipeline) -> None:
         refuse(pipeline, f"of_{kind}", f"id int PRIMARY KEY, v {kind}", [{"id": number, "v": it} for number, it in enumerate(values)])
 
 
-def report_other_notations(pipeline: Pipeline) -> None:
+def accept_in_turn(pipeline: Pipeline, table: str, fields: list[str]) -> None:
+    """The sink stops at each of the fields until it is listed."""
+    accepted: list[str] = []
+
+    def next_field() -> list[str]:
+        named_fields = re.findall(r"adding (\w+) to inexact.fields", json.dumps(pipeline.rest.jobs(table)))
+        return [field for field in named_fields if field not in accepted]
+
+    for _ in fields:
+        pipeline.sink(table, {"topics": table, "inexact.fields": ",".join(accepted)})
+        accepted.append(until("the next refusal", next_field)[0])
+    assert sorted(accepted) == sorted(fields) and pipeline.database.sql(f"SELECT count(*) FROM {table}", "target") == ["0"]
+    pipeline.sink(table, {"topics": table, "inexact.fields": ",".join(accepted)})
+
+
+def refuse_other_notations(pipeline: Pipeline) -> None:
     pipeline.database.sql("CREATE TABLE notes (id int PRIMARY KEY, raw text, at text)", "target")
     zoned = {"type": "string", "name": "io.debezium.time.ZonedTimestamp"}, "2020-01-01T00:00:00+02:00"
     line = f"{struct({'id': 1})}\t{struct({'id': 2, 'raw': ({'type': 'bytes'}, 'aGk='), 'at': zoned})}"
     pipeline.site.tool(pipeline.bootstrap, "produce --topic notes --reader-property parse.key=true", line)
-    pipeline.sink("notes", {"topics": "notes"})
+    accept_in_turn(pipeline, "notes", ["id", "raw", "at"])
     wait_for_rows(pipeline, "SELECT * FROM notes", [r"1|\x6869|2019-12-31 22:00:00.000000"])
-    for report in ('"raw".*hexadecimal', '"at".*without its zone', '"id".*the key has another value'):
-        assert re.search(f"value_altered.*notes.*{report}", pipeline.log()), report
-    pipeline.database.sql("CREATE TABLE strict (id int PRIMARY KEY, raw text, at text)", "target")
-    strict = {"topics": "notes", "collection.name.format": "strict", "exact.notation": "true", "inexact.fields": "raw"}
-    pipeline.sink("strict", strict)
-    pipeline.wait_for_failure("strict", 'the column "at" of "strict" has the type text, and exact.notation=true refuses')
-    assert pipeline.database.sql("SELECT count(*) FROM strict", "target") == ["0"]
 
 
-def report_what_the_database_guesses(pipeline: Pipeline) -> None:
+def refuse_what_the_database_guesses(pipeline: Pipeline) -> None:
     is_postgres = isinstance(pipeline.database, Postgres)
     own = "leap timestamp" if is_postgres else "counter int AUTO_INCREMENT, KEY (counter)"
     pipeline.database.sql(f"CREATE TABLE guessed (id int PRIMARY KEY, day date, kept_number int, kept_day date, {own})", "target")
     row: dict[str, Any] = {"id": "007", "day": "01/02/03", "kept_number": "70", "kept_day": "2003-01-02"}
     row |= {"leap": "2016-12-31 23:59:60"} if is_postgres else {"counter": ({"type": "int32"}, None)}
     produce(pipeline, "guessed", [row])
-    pipeline.sink("guessed", {"topics": "guessed"})
+    accept_in_turn(pipeline, "guessed", [name for name in row if "kept" not in name])
     wait_for_rows(pipeline, "SELECT id FROM guessed", ["7"])
-    assert set(re.findall('value_altered schema="guessed" field="(\\w+)"', pipeline.log())) == {name for name in row if "kept" not in name}
 
 
 def refuse_a_delete_that_a_policy_filters(pipeline: Pipeline) -> None:
@@ -294,9 +296,11 @@ def refuse_a_delete_that_a_policy_filters(pipeline: Pipeline) -> None:
         "target",
     )
     produce(pipeline, "guarded", [{"id": 1}, {"id": 2}])
-    pipeline.sink("guarded", {"topics": "guarded", "connection.username": "limited", "connection.password": "limited"})
+    limited = {"topics": "guarded", "connection.username": "limited", "connection.password": "limited"}
+    pipeline.sink("guarded", limited)
+    pipeline.wait_for_failure("guarded", "row security may hide rows from the delete")
+    pipeline.sink("guarded", limited | {"inexact.fields": "op"})
     pipeline.wait_for_failure("guarded", "a row security policy does not allow the delete")
-    assert re.search("value_altered.*guarded.*row security", pipeline.log())
 
 
 def refuse_what_mysql_misreads(pipeline: Pipeline) -> None:
@@ -335,10 +339,10 @@ def never_merge_rows(pipeline: Pipeline) -> None:
 
 def check_exactness(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
-    cases = [write_every_value_to_every_type, widen_columns, widen_floats, round_only_listed_fields, report_missing_values_and_rows]
-    cases += [report_what_the_database_guesses, report_unapplied_events, refuse_duplicate_keys]
+    cases = [write_every_value_to_every_type, widen_columns, widen_floats, round_only_listed_fields, refuse_new_rows_with_missing_values]
+    cases += [refuse_what_the_database_guesses, append_events_on_request, refuse_duplicate_keys]
     if isinstance(database, Postgres):
-        cases += [apply_a_compacted_delete, check_inner_values, report_other_notations, refuse_a_delete_that_a_policy_filters]
+        cases += [apply_a_compacted_delete, check_inner_values, refuse_other_notations, refuse_a_delete_that_a_policy_filters]
         cases += [report_a_shared_table]
     else:
         cases += [never_merge_rows, refuse_what_mysql_misreads, keep_padded_keys_apart]

@@ -28,7 +28,6 @@ CONVERTERS = ("Json", "Avro", "Protobuf", "JsonSchema")
 STREAMED = 1000
 # These have no input function, so no client can store a value.
 INTERNAL_TYPES = "gtsvector pg_brin_bloom_summary pg_brin_minmax_multi_summary pg_dependencies pg_mcv_list pg_ndistinct pg_node_tree"
-EMPTIED = 'change="a null array or map was written as empty"'
 STOPS_THE_SINK = r"reg.*|jsonpath|tsquery|aclitem"
 LOGGED = {"errors.tolerance": "all", "errors.log.enable": "true"}
 SESSION = "SET DateStyle = ISO; SET TimeZone = 'UTC'; SET IntervalStyle = postgres; SET bytea_output = hex;"
@@ -145,7 +144,8 @@ def check_copy(pipeline: Pipeline, name: str, cells: list[Cell]) -> list[str]:
         for place in ((cell.row, cell.column), (cell.row + STREAMED, cell.column)):
             if found.get(place) != expected[place] and (cell.is_required or not re.search(rf"\b{cell.column}\b", reported)):
                 problems.append(f"{name}: {cell.type} {expected[place]} at {place} became {found.get(place)}")
-    filled = [(row, column) for row, column in found.keys() - expected.keys() if f'"{column}" {EMPTIED}' not in reported]
+    # Protobuf has no null for an array.
+    filled = [place for place in found.keys() - expected.keys() if (name, found[place]) != ("protobuf", '"{}"')]
     return problems + [f"{name}: null at {place} became {found[place]}" for place in filled]
 
 
@@ -157,7 +157,7 @@ def check_files(pipeline: Pipeline, name: str, options: Mapping[str, object], re
         pipeline.put(sink, {**files, "topics.regex": f"{name}[.].*", **options, **LOGGED})
         wait_for_sink(pipeline, sink, f"{name}[.].*")
         reported = reports(pipeline, f"({name}(?=-)|{sink})")
-        refused = set(re.findall(r"\bx\d+\b", reported)) | ({"null-arrays"} if EMPTIED in reported else set())
+        refused = set(re.findall(r"\bx\d+\b", reported)) | ({"null-arrays"} if name == "protobuf" else set())
         for requirement in requirements:
             script = Path(__file__).with_name("compare_files.py")
             subprocess.run([python_with(requirement), script, requirement.partition("==")[0], root, reference, *refused], check=True)
@@ -180,13 +180,17 @@ def start(site: Site, database: Database, cells: list[Cell]) -> Pipeline:
 
 
 def capture_kinds(pipeline: Pipeline, name: str, options: Mapping[str, object]) -> None:
-    adjust = {"include.unknown.datatypes": "true"} if isinstance(pipeline.database, Postgres) else {}
-    capture(pipeline, name, "kinds|x[0-9]+", {**adjust, "event.processing.failure.handling.mode": "warn", **LOGGED, **options})
+    capture(pipeline, name, "kinds|x[0-9]+", {"event.processing.failure.handling.mode": "warn", **LOGGED, **options})
     until(f"the snapshot of {name}", lambda: pipeline.site.end_offset(pipeline.bootstrap, topic_of(pipeline, name)))
 
 
 def through_converters(site: Site, database: Database) -> None:
-    cells, listen = cells_of(database), f"127.0.0.1:{broker.free_port()}"
+    stop(pass_cells(site, database, cells_of(database))[0].worker)
+
+
+def pass_cells(site: Site, database: Database, cells: list[Cell]) -> tuple[Pipeline, dict[str, dict[str, object]]]:
+    """Also returns the options of each converter, by the prefix of its topics."""
+    listen = f"127.0.0.1:{broker.free_port()}"
     pipeline = start(site, database, cells)
     site.start([str(site.milena), "registry", "--bootstrap-server", pipeline.bootstrap, "--listen", listen])
     options = {name.lower(): converter_options(name, f"http://{listen}") for name in CONVERTERS}
@@ -214,7 +218,7 @@ def through_converters(site: Site, database: Database) -> None:
     for name in options:
         check_files(pipeline, name, options[name], reference)
     print(f"  {len(cells)} values of {len({cell.type for cell in cells})} types")
-    stop(pipeline.worker)
+    return pipeline, options
 
 
 def is_other_notation(stored: str, original: str, field: object, column_type: str) -> bool:
@@ -263,7 +267,7 @@ def changed_columns(site: Site, database: Postgres) -> None:
     for index, old in enumerate(type_samples.POSTGRES):
         table = f"t{index}_kinds"
         create(database, f"t{index}_", [Cell(0, cell.column, old, "", True) for cell in cells], "target")
-        pipeline.sink(table, {"topics": "changed", "collection.name.format": table, "exact.notation": "true", **LOGGED})
+        pipeline.sink(table, {"topics": "changed", "collection.name.format": table, **LOGGED})
         wait_for_sink(pipeline, table, "changed")
         statements, reported = SESSION, reports(pipeline, table)
         for id, cell in enumerate(cells):

@@ -1,9 +1,13 @@
 //! What source and sink connectors share: their options, and the division of their work into tasks.
 #![expect(missing_docs, reason = "this file predates the lint")]
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use async_trait::async_trait;
 use tokio::sync::watch;
 
+use crate::support::Destinations;
 use crate::{Config, Key, Problem, Properties, Result};
 
 /// A kind of connector. One instance serves all connectors of its class, so it holds no state of theirs.
@@ -80,11 +84,20 @@ pub struct TaskContext {
     pub config: Config,
     /// Whether the worker writes a source's records and offsets in transactions.
     pub exactly_once: bool,
+    /// How long the task can stand still before another may take its place.
+    #[doc(hidden)]
+    pub lease: Option<Duration>,
+    /// Whether a worker of the group runs an earlier release than 0.12.0.
+    #[doc(hidden)]
+    pub has_older_workers: bool,
+    /// For a source that runs in a worker.
+    #[doc(hidden)]
+    pub destinations: Option<Arc<dyn Destinations>>,
 }
 
 impl TaskContext {
     /// The context of a task without exactly-once delivery, for example in a connector's tests.
     pub fn new(connector: impl Into<String>, task: u32, config: Config) -> Self {
-        Self { connector: connector.into(), task, config, exactly_once: false }
+        Self { connector: connector.into(), task, config, exactly_once: false, lease: None, has_older_workers: false, destinations: None }
     }
 }

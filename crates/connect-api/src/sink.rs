@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use milena_client::{TopicPartition, Uuid};
 
-use crate::{Connector, Error, Record, Result, TaskContext};
+use crate::{Config, Connector, Error, Record, Result, TaskContext};
 
 /// For each partition, the offset of the next record to consume.
 pub type SinkOffsets = BTreeMap<TopicPartition, i64>;
@@ -16,10 +16,9 @@ pub type SinkOffsets = BTreeMap<TopicPartition, i64>;
 pub trait SinkConnector: Connector {
     async fn start(&self, task: TaskContext) -> Result<Box<dyn Sink>>;
 
-    /// Whether its consumers have `isolation.level=read_committed` unless the worker or the connector sets that option.
     #[doc(hidden)]
-    fn reads_committed(&self) -> bool {
-        false
+    fn abilities(&self, _config: &Config) -> SinkAbilities {
+        SinkAbilities { reads_keys: true, keeps_earlier_values: true, follows_repairs: false }
     }
 
     /// Other defaults for options of its converters.
@@ -27,6 +26,17 @@ pub trait SinkConnector: Connector {
     fn converter_defaults(&self) -> &'static [(&'static str, &'static str)] {
         &[]
     }
+}
+
+/// What a sink does with records, which decides what the worker checks for it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SinkAbilities {
+    /// Otherwise a key may be converted inexactly.
+    pub reads_keys: bool,
+    /// Otherwise the placeholder for an unchanged value is a bad record in a flattened row.
+    pub keeps_earlier_values: bool,
+    /// Otherwise it does not receive the end markers of repairs.
+    pub follows_repairs: bool,
 }
 
 /// A running sink task. It has its own thread and tokio runtime, which it shares with its consumer: short blocking calls are fine,
@@ -58,10 +68,6 @@ pub trait Sink: Send {
 
     /// Releases resources after the last commit of a graceful stop.
     async fn stop(&mut self) {}
-
-    /// The worker has skipped a bad record of `partition`.
-    #[doc(hidden)]
-    fn on_skip(&mut self, _partition: &TopicPartition) {}
 
     /// Describes the partitions of the [`open`](Self::open) that follows.
     #[doc(hidden)]

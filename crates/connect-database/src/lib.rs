@@ -11,7 +11,7 @@
 //! - D3: a replication slot is confirmed only up to a committed offset.
 //! - D4: a log that does not continue at the stored position is an error.
 //! - D5: names reach SQL only as quoted identifiers, record values only as parameters, and defaults only as escaped literals.
-//! - D6: with `repair.enabled`, each record fits the definition in its topic's last truncation, apart from added columns.
+//! - D6: with `faithful.copy`, each record fits the definition in its topic's last truncation, apart from added columns.
 //! - D7: a truncation that announces an end marker is followed by one, or by another such truncation.
 //! - D8: a checkpoint gives a table a time only if its committed records have every change that the source had committed by then.
 //!
@@ -48,7 +48,7 @@ use self::capture::CaptureConnector;
 const PLACEHOLDER: Key = Key::with_default(
     "unavailable.value.placeholder",
     Kind::String,
-    "__debezium_unavailable_value",
+    milena_connect_api::support::Placeholder::TEXT,
     "Stands for an unchanged TOAST value, which PostgreSQL does not log.",
 );
 

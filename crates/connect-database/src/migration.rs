@@ -11,6 +11,14 @@ use crate::capture::offset::Format;
 use crate::sink::connection::{Connection, no_data_error};
 use crate::sink::ledger;
 
+/// Offsets have it since release 0.12.0, whose record keys always identify a row.
+pub(crate) const KEYS_MEMBER: &str = "keys";
+
+/// Whether the records up to `offset` have Debezium's keys, also where those do not identify a row.
+pub(crate) fn has_former_keys(offset: &Json) -> bool {
+    offset.get(KEYS_MEMBER).is_none()
+}
+
 /// Fails if the records up to `offset` have the format of release 0.2.0, unless the operator has chosen Debezium's.
 pub(crate) fn check_format<P: Position>(config: &Config, offset: &Json) -> Result<()> {
     // Release 0.2.0 stored no format.

@@ -16,7 +16,7 @@ impl Zone {
     pub(crate) const UTC: Self = Self(Tz::UTC);
 
     pub(crate) fn of(config: &Config) -> Result<Self> {
-        if UTC.iter().any(|name| config.is("db.timezone", name)) {
+        if config.get("db.timezone").is_none() || UTC.iter().any(|name| config.is("db.timezone", name)) {
             return Ok(Self::UTC);
         }
         let zone = config.string("db.timezone")?.parse();

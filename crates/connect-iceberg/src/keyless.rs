@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use milena_connect_api::Result;
-use milena_connect_api::support::Alteration;
 
 use crate::catalog::Table;
 use crate::deletes::write_positions;
@@ -15,8 +14,6 @@ use crate::scan::{self, Contents, PositionDeletes};
 /// Stands for the ID columns of such a table. No column has this ID.
 pub(crate) const WHOLE_ROW: i32 = 0;
 const ENTRY_BYTES: usize = 64;
-const NO_EQUAL_ROW: Alteration =
-    Alteration { change: "a change without a key matched no row, so its old row may remain", remedy: "have the table copied again" };
 
 /// How many of each row one commit removes.
 #[derive(Clone, Default)]
@@ -56,7 +53,8 @@ impl Removals {
             }
         }
         if !self.counts.is_empty() {
-            NO_EQUAL_ROW.report(Some(table.name.as_str()), "");
+            // Capture repairs a table that has missed changes, and a stopped partition would hold that repair up.
+            tracing::warn!(table = table.name.as_str(), "sink_row_not_found");
         }
         Ok(deletes)
     }

@@ -46,6 +46,7 @@ mod tests;
 mod writer;
 
 use async_trait::async_trait;
+use milena_connect_api::support::SinkAbilities;
 use milena_connect_api::{Config, Connector, Error, Key, Problem, Result, Sink, SinkConnector, TaskContext};
 
 #[doc(hidden)]
@@ -87,8 +88,9 @@ impl SinkConnector for IcebergSink {
         Ok(Box::new(Task::start(settings, context.task, metrics).await?))
     }
 
-    fn reads_committed(&self) -> bool {
-        true
+    fn abilities(&self, config: &Config) -> SinkAbilities {
+        let upserts = Settings::new(config).is_ok_and(|settings| settings.rules.upserts);
+        SinkAbilities { reads_keys: upserts, keeps_earlier_values: upserts, follows_repairs: true }
     }
 
     fn converter_defaults(&self) -> &'static [(&'static str, &'static str)] {

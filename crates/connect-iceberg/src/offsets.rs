@@ -19,7 +19,6 @@ use crate::format::metadata::{Metadata, Snapshot};
 use crate::options::{ON_ROLLBACK, REPLACES_GROUP, SCOPE, Settings};
 
 pub(crate) const PROPERTY: &str = "milena.offsets";
-const SKIPPED: &str = "skipped";
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Offsets(BTreeMap<String, TopicOffsets>);
@@ -72,8 +71,6 @@ pub(crate) struct Source {
 pub(crate) struct Note {
     /// By the hash of a table's name, the hash of its UUID and its offset.
     tables: BTreeMap<u32, (u32, i64)>,
-    /// Whether a bad record was skipped, so that a row may be out of date.
-    pub(crate) has_skipped: bool,
 }
 
 impl Source {
@@ -320,7 +317,7 @@ impl Note {
             let (table, uuid) = (hash()?, hash()?);
             Some((table, (uuid, parts.next()?.parse().ok()?)))
         };
-        Self { tables: text.split(',').filter_map(entry).collect(), has_skipped: text.split(',').any(|entry| entry == SKIPPED) }
+        Self { tables: text.split(',').filter_map(entry).collect() }
     }
 
     /// Leaves out the earlier tables of the connector, beyond `limit` entries.
@@ -335,7 +332,7 @@ impl Note {
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.tables.iter().map(|(table, (uuid, offset))| format!("{table:x}:{uuid:x}:{offset}"));
-        f.write_str(&Vec::from_iter(entries.chain(self.has_skipped.then(|| SKIPPED.to_owned()))).join(","))
+        f.write_str(&Vec::from_iter(entries).join(","))
     }
 }
 

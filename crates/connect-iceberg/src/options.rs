@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_connect_api::support::ForeignOption;
+use milena_connect_api::support::Placeholder;
 use milena_connect_api::{Config, Error, Key, Kind, Problem, Properties, Result};
 use regex::Regex;
 
@@ -13,7 +14,6 @@ use crate::parquet::WriteOptions;
 use crate::record::change::Rules;
 use crate::record::convert::Mapping;
 use crate::record::evolve::Stated;
-use crate::record::placeholder::Placeholder;
 use crate::record::times::TimeUnit;
 use crate::routing::{Routing, Selector};
 use crate::{foreign, storage};
@@ -107,12 +107,7 @@ pub(crate) const OPTIONS: &[Key] = &[
 ];
 
 /// With these, the converters change no value that a column could hold.
-pub(crate) const CONVERTER_DEFAULTS: &[(&str, &str)] = &[
-    ("milena.time.precision", "exact"),
-    ("milena.mark.instants", "true"),
-    ("replace.null.with.default", "false"),
-    ("ignore.default.for.nullables", "true"),
-];
+pub(crate) const CONVERTER_DEFAULTS: &[(&str, &str)] = &[("milena.time.precision", "exact"), ("milena.mark.instants", "true")];
 
 pub(crate) struct Settings {
     /// Iceberg's catalog properties.

@@ -138,13 +138,7 @@ impl Task {
         for (index, record) in records.iter().enumerate() {
             self.check_position(record)?;
             match self.accept(&records[index..]).await {
-                Err(error) if error.kind() == ErrorKind::Data => {
-                    feedback.reject(record, error);
-                    // The worker reports the skip only after the later records of this batch.
-                    if self.context.settings.tolerates_errors {
-                        self.on_skip(&record.origin);
-                    }
-                }
+                Err(error) if error.kind() == ErrorKind::Data => feedback.reject(record, error),
                 accepted => accepted?,
             }
             // Afterwards, because the record may have opened its table.
@@ -267,13 +261,6 @@ impl Sink for Task {
             source.note.limit(MAX_TABLES);
         }
         Ok(consumed.iter().filter(|(partition, _)| !self.has_pending(partition)).map(|(partition, at)| (partition.clone(), *at)).collect())
-    }
-
-    fn on_skip(&mut self, partition: &TopicPartition) {
-        if let Some((source, _)) = self.sources.get_mut(partition).filter(|_| self.context.settings.rules.upserts) {
-            source.note.has_skipped = true;
-            self.writers.values_mut().for_each(|writer| writer.on_skip(partition));
-        }
     }
 
     fn note(&self, partition: &TopicPartition) -> Option<String> {

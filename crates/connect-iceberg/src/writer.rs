@@ -10,7 +10,7 @@ mod staging;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use milena_connect_api::support::{Alteration, TableDefinition};
+use milena_connect_api::support::{Loss, TableDefinition, WHOLE_KEY};
 use milena_connect_api::{Error, ErrorKind, Result, Schema, SinkRecord, TopicPartition};
 
 use self::progress::{Progress, lost_records};
@@ -31,18 +31,13 @@ use crate::{defaults, scan};
 
 /// A commit is due early when this many files wait for it.
 const MAX_STORED_FILES: usize = 1000;
-const UNORDERED: Alteration = Alteration {
-    change: "one row was changed from two partitions, which have no order, so an older value may have replaced a newer one",
+const UNORDERED: Loss = Loss {
+    change: "one row was changed from two partitions, which have no order, so an older value could replace a newer one",
     remedy: "send all changes of a row to one partition",
 };
-
-const UNAVAILABLE: Alteration = Alteration {
-    change: "a row was written without a large value that its change omits and the table lacks",
-    remedy: "nothing while its table is being copied; otherwise copy the row again, or set REPLICA IDENTITY FULL in the source",
-};
-const MAY_BE_STALE: Alteration = Alteration {
-    change: "a row kept a large value that its change omits, although a skipped record may have changed it",
-    remedy: "copy the skipped rows again, or set REPLICA IDENTITY FULL in the source",
+const UNAVAILABLE: Loss = Loss {
+    change: "the change omits this unchanged large value, and the table lacks it",
+    remedy: "skip the record and copy the row again with a snapshot",
 };
 const UNORDERED_TRUNCATION: &str = "field op: a truncation has no order among the changes of other partitions and tasks; if the \
     table has the rows of another source or an earlier copy, write to a new table; otherwise delete the earlier rows with a query engine";
@@ -180,6 +175,7 @@ impl TableWriter {
     /// Takes the first of `records`, unless the table or the buffer has it. After an error of the kind `Data`, nothing has changed.
     pub(crate) async fn accept(&mut self, records: &[SinkRecord], request: Request<'_>) -> Result<()> {
         let record = &records[0];
+        Loss::enter(&record.record.topic);
         self.check_certain()?;
         if self.loaded.is_none() && !self.create(records, request).await? {
             return Ok(());
@@ -201,6 +197,11 @@ impl TableWriter {
         let change = change?;
         if !self.has_pending(&record.origin) && replacement.is_none() {
             self.check_source(source)?;
+        }
+        match &change {
+            Change::Upsert { row, moved_from, .. } => moved_from.iter().chain([row]).try_for_each(|row| self.check_order(record, row))?,
+            Change::Delete(row) => self.check_order(record, row)?,
+            _ => {}
         }
         match change {
             Change::Append(row) => self.files.push(&self.loaded.as_ref().expect("it was created above").layout, &row)?,
@@ -252,24 +253,22 @@ impl TableWriter {
 
     fn buffer(&mut self, record: &SinkRecord, row: Row, is_delete: bool) {
         let origin = self.progress[&record.origin].number;
-        let replaced = self.changes.insert(row.key(&self.keys), Keyed { row, is_delete, origin });
-        if replaced.is_some_and(|replaced| replaced.origin != origin) {
-            UNORDERED.report(Some(self.name().as_str()), record.origin.topic());
-        }
+        self.changes.insert(row.key(&self.keys), Keyed { row, is_delete, origin });
+    }
+
+    fn check_order(&self, record: &SinkRecord, row: &Row) -> Result<()> {
+        let origin = self.progress[&record.origin].number;
+        let has_other_origin =
+            self.progress.len() > 1 && self.changes.get(&row.key(&self.keys)).is_some_and(|earlier| earlier.origin != origin);
+        if has_other_origin { UNORDERED.check(WHOLE_KEY) } else { Ok(()) }
     }
 
     /// The change for the first of `records`, with all its values.
     async fn prepare(&mut self, records: &[SinkRecord], request: Request<'_>) -> Result<Change> {
         let mut change = self.convert(request).await?;
         if let Change::Upsert { row, unchanged, .. } = &mut change {
-            if let Some(id) = unchanged.first() {
-                let (source, schema) = (&self.progress[&records[0].origin].source, &self.loaded().table.metadata.schema);
-                if source.note.has_skipped {
-                    MAY_BE_STALE.report(Some(self.name().as_str()), schema.field(*id).map_or("", |field| &field.name));
-                }
-                if !self.complete(&row.key(&self.keys), row, unchanged, records).await? {
-                    return Ok(Change::Nothing);
-                }
+            if !unchanged.is_empty() && !self.complete(&row.key(&self.keys), row, unchanged, request.is_partial, records).await? {
+                return Ok(Change::Nothing);
             }
             let Loaded { table, layout, defaults, .. } = self.loaded();
             for (id, cell) in defaults.cells().iter().filter(|_| request.is_event()) {
@@ -339,7 +338,7 @@ impl TableWriter {
     /// Fills the columns `unchanged` of `row` from the row that it replaces. One read of the table serves all later `records` too.
     ///
     /// Returns false if the table follows capture's definitions and lacks the row, which its snapshot will then send with all values.
-    async fn complete(&mut self, key: &[u8], row: &mut Row, unchanged: &[i32], records: &[SinkRecord]) -> Result<bool> {
+    async fn complete(&mut self, key: &[u8], row: &mut Row, unchanged: &[i32], may_be_null: bool, records: &[SinkRecord]) -> Result<bool> {
         let is_looked_up = self.batch.rows.as_ref().is_some_and(|rows| rows.contains_key(key));
         if self.changes.get(key).is_none() && !is_looked_up && !self.truncates {
             self.refresh().await?;
@@ -375,7 +374,9 @@ impl TableWriter {
                         "field {name}: the change omits this unchanged value, and the table lacks it; {remedy}"
                     )));
                 }
-                UNAVAILABLE.report(Some(self.name().as_str()), name);
+                if !may_be_null {
+                    UNAVAILABLE.check(name).map_err(|error| error.context(format_args!("field {name}")))?;
+                }
                 continue;
             };
             row.set(*id, cell.clone());

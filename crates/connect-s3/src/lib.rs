@@ -32,7 +32,7 @@ mod time;
 mod upload;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{ForeignOption, simple_name};
+use milena_connect_api::support::{ForeignOption, SinkAbilities, simple_name};
 use milena_connect_api::{Config, Connector, Error, Key, Kind, Problem, Result, Sink, SinkConnector, TaskContext};
 
 use self::task::Task;
@@ -97,6 +97,10 @@ impl SinkConnector for ObjectSink {
             return Err(Error::config(&problem.message));
         }
         Ok(Box::new(Task::start(&config, Dialect::of(&config)).await?))
+    }
+
+    fn abilities(&self, _: &Config) -> SinkAbilities {
+        SinkAbilities::default()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use milena_connect_api::support::{Alteration, ForeignOption};
+use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Bytes, Config, Converter, Data, Encoded, Error, Field, Key, Kind, Result, Role, Schema, Struct, Type, Value};
 use milena_schema::client::{Payload, RegistryClient};
 use milena_schema::wire::{Part, SchemaId};
@@ -18,7 +18,6 @@ const MAX_CACHED: usize = 1000;
 pub(crate) const MAX_DEPTH: usize = 64;
 /// The most types in it. Shared types are expanded at each use, which could otherwise take exponential time.
 const MAX_TYPES: usize = 100_000;
-const REPLACED: Alteration = Alteration::null_to_default("set ignore.default.for.nullables=true for the converter");
 /// Follows the registry's refusal of an incompatible schema.
 const INCOMPATIBLE: &str = "If the consumers can read the new schema, relax the subject's level with `milena schemas compatibility SUBJECT \
                             --set NONE`, and restart the task";
@@ -57,9 +56,10 @@ pub const OPTIONS: &[Key] = &[
     Key::with_default(
         "ignore.default.for.nullables",
         Kind::Boolean,
-        "false",
+        "true",
         "Whether a null in an optional field stays null although it has a default.",
     ),
+    Key::with_default("replace.null.with.default", Kind::Boolean, "false", "The opposite of ignore.default.for.nullables."),
     Key::optional("milena.keep.fields.optional", Kind::Boolean, "Whether a refused schema is tried again with the new fields optional."),
     Key::with_default("decimal.format", Kind::Choice(&["BASE64", "NUMERIC"]), "NUMERIC", "How JSON Schema writes decimals."),
     Key::with_default("object.additional.properties", Kind::Boolean, "true", "Whether JSON Schemas leave objects open."),
@@ -87,7 +87,6 @@ const FOREIGN: &[ForeignOption] = &[
     ForeignOption::only("wrapper.for.nullables", &["false"], "nullable fields are `optional`"),
     ForeignOption::only("wrapper.for.raw.primitives", &["false"], "use the transform HoistField"),
     ForeignOption::only("use.optional.for.nonrequired", &["true"], "properties that are not required are always optional"),
-    ForeignOption::only("replace.null.with.default", &["true"], "use ignore.default.for.nullables=true"),
     ForeignOption::refused("use.latest.with.metadata", "use use.schema.id"),
     ForeignOption::refused("use.schema.guid", "use use.schema.id"),
     ForeignOption::refused("context.name.strategy", "add /contexts/.NAME to schema.registry.url"),
@@ -183,10 +182,7 @@ impl Style {
 
     /// The fields of `row` with the values to write.
     pub(crate) fn values(self, row: &Struct) -> impl Iterator<Item = (&Field, &Value)> {
-        row.schema().fields().iter().zip(row.values()).map(move |(field, value)| {
-            let stays = self.keeps_nulls && field.schema.is_optional();
-            (field, if stays { value } else { REPLACED.or_default(row.schema(), field, value) })
-        })
+        row.schema().fields().iter().zip(row.values()).map(move |(field, value)| (field, self.or_default(value, &field.schema)))
     }
 
     /// The same, under the names that the written schema has.
@@ -242,7 +238,7 @@ impl RegistryConverter {
             style: Style {
                 has_connect_properties: config.flag("connect.meta.data"),
                 scrubs_names: config.flag("scrub.invalid.names"),
-                keeps_nulls: config.flag("ignore.default.for.nullables"),
+                keeps_nulls: config.flag("ignore.default.for.nullables") && !config.flag("replace.null.with.default"),
                 has_numeric_decimals: config.is("decimal.format", "NUMERIC"),
                 has_open_objects: config.flag("object.additional.properties"),
                 precision: precision.map_or(Precision::Millis, |(_, chosen)| chosen),

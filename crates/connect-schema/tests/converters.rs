@@ -130,12 +130,11 @@ fn every_type_survives_a_round_trip() {
 fn names_defaults_and_subjects_follow_the_options() {
     let data = row("my-db.Row", vec![("1 col", Schema::new(Type::Int32).optional().with_default(Value::Int32(5)), Value::Null)]);
     assert_eq!(encode(&mut converter(Format::Avro, &[]).unwrap(), "names", &data).unwrap_err().kind(), ErrorKind::Data);
-    let mut keys = converter(Format::Avro, &[("scrub.invalid.names", "true")]).unwrap();
+    let mut keys = converter(Format::Avro, &[("scrub.invalid.names", "true"), ("ignore.default.for.nullables", "false")]).unwrap();
     keys.assign(Role::Key).unwrap();
     assert_eq!(json_of(&encode(&mut keys, "names", &data).unwrap()), r#"{"x1_col":5}"#);
     let strategy = ("value.subject.name.strategy", "io.confluent.kafka.serializers.subject.RecordNameStrategy");
-    let mut values =
-        converter(Format::Avro, &[("scrub.invalid.names", "true"), ("ignore.default.for.nullables", "true"), strategy]).unwrap();
+    let mut values = converter(Format::Avro, &[("scrub.invalid.names", "true"), strategy]).unwrap();
     assert_eq!(json_of(&encode(&mut values, "names", &data).unwrap()), r#"{"x1_col":null}"#);
     let client = RegistryClient::new(&URL).unwrap();
     assert_eq!(client.version("names-key", None).unwrap().id, client.version("my_db.Row", None).unwrap().id);
@@ -266,36 +265,31 @@ fn protobuf_refuses_a_null_that_would_become_zero_and_keeps_the_sign_of_zero() {
     assert_eq!(write("own", Type::Float64, Value::Null).unwrap().len(), 6);
     assert_eq!(write("bare", Type::Float64, Value::Float64(-0.0)).unwrap()[6..], *b"\x09\0\0\0\0\0\0\0\x80");
     write("list", Type::Array(Schema::new(Type::Int32)), Value::Null).unwrap();
-    assert_eq!(logged(&["value_altered", r#"field="list""#, "written as empty"]), 1);
 }
 
 #[test]
-fn a_null_that_becomes_its_default_is_reported_once() {
+fn a_null_becomes_its_default_only_on_request() {
     for format in FORMATS {
         let name = format!("defaults.{}", format.name());
         let data = row(&name, vec![("age", Schema::new(Type::Int32).optional().with_default(Value::Int32(18)), Value::Null)]);
-        let reports = || logged(&["value_altered", &name, r#"field="age""#, "ignore.default.for.nullables=true"]);
-        encode(&mut converter(format, &[("ignore.default.for.nullables", "true")]).unwrap(), &name, &data).unwrap();
-        assert_eq!(reports(), 0);
-        for _ in 0..2 {
-            assert_eq!(json_of(&encode(&mut converter(format, &[]).unwrap(), &name, &data).unwrap()), r#"{"age":18}"#);
-        }
-        assert_eq!(reports(), 1);
+        let written = |options: &[(&str, &str)]| json_of(&encode(&mut converter(format, options).unwrap(), &name, &data).unwrap());
+        assert!(!written(&[]).contains("18"), "{name}");
+        assert_eq!(written(&[("ignore.default.for.nullables", "false")]), r#"{"age":18}"#);
+        assert_eq!(written(&[("replace.null.with.default", "true")]), r#"{"age":18}"#);
     }
 }
 
 #[test]
-fn protobuf_times_keep_the_chosen_precision_and_report_the_rest() {
+fn protobuf_times_keep_the_chosen_precision() {
     let proto = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto"; import "google/type/timeofday.proto";
         message Times { google.protobuf.Timestamp at = 1; google.type.TimeOfDay time = 2; }"#;
     register("times", Format::Protobuf, proto);
     let json = r#"{"at":"1969-12-31T23:59:59.999999Z","time":{"seconds":1,"nanos":2000}}"#;
     let read = |precision| read_back(Format::Protobuf, &[("milena.time.precision", precision)], "times", json).unwrap();
-    let reports = || logged(&["value_altered", r#"schema="Times""#, "milena.time.precision"]);
     assert_eq!(read("exact"), read("nanos"));
     assert_eq!(read("nanos"), [Value::Int64(-1000), Value::Int64(1_000_002_000)]);
-    assert_eq!((read("micros"), reports()), (vec![Value::Int64(-1), Value::Int64(1_000_002)], 0));
-    assert_eq!((read("millis"), reports()), (vec![Value::Timestamp(-1), Value::Time(1000)], 2));
+    assert_eq!(read("micros"), [Value::Int64(-1), Value::Int64(1_000_002)]);
+    assert_eq!(read("millis"), [Value::Timestamp(-1), Value::Time(1000)]);
     let client = RegistryClient::new(&URL).unwrap();
     let codec = SchemaCodec::new(client.clone()).schema(client.version("times-value", None).unwrap().definition);
     let marks = |is_marked| {
@@ -333,8 +327,8 @@ fn a_json_number_is_rounded_only_on_request() {
     assert!(error.kind() == ErrorKind::Data && error.to_string().contains("field n: a double cannot hold"), "{error}");
     assert_eq!(read("string", large).unwrap()[0], "9007199254740993".into());
     assert_eq!(read("round", large).unwrap()[0], Value::Float64(9_007_199_254_740_992.0));
-    let reports = || logged(&["value_altered", r#"schema="Numbers""#, "does not declare"]);
-    assert_eq!((reports(), read("exact", r#"{"other":1}"#).unwrap(), reports()), (0, vec![Value::Null; 2], 1));
+    assert!(read("exact", r#"{"other":1}"#).unwrap_err().to_string().contains("adding other to inexact.fields"));
+    assert_eq!(read("exact", r#"{"other":null}"#).unwrap(), vec![Value::Null; 2]);
 }
 
 #[test]

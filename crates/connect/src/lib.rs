@@ -11,6 +11,7 @@
 //! - C2: a sink's offset is committed only after its flush has returned it, and after the dead letters before it are acknowledged.
 //! - C3: a task runs only with the configuration that its connector planned for the connector's current configuration.
 //! - C4: a connector or task is assigned to a new worker only after the previous one has stopped it or has left the group.
+//!   It runs only while its worker's lease holds.
 //! - C5: a transactional task reads its offsets only after all producers of earlier tasks are fenced.
 //! - C6: resolved placeholders are never written to a topic, a status or a response.
 //!

@@ -236,7 +236,8 @@ fn find<'a, T>(plugins: &'a [T], class: fn(&T) -> &String, kind: &str, name: &st
     }
     let known: Vec<&str> = plugins.iter().map(|plugin| simple_name(class(plugin))).collect();
     let lowercase = name.to_lowercase();
-    let namesake = known.iter().copied().find(|known| known.eq_ignore_ascii_case(simple_name(name)));
+    // A class of another package can have the same simple name, and do something else.
+    let namesake = known.iter().copied().find(|known| known.eq_ignore_ascii_case(name));
     let replacement = ALTERNATIVES.iter().find(|(part, _)| lowercase.contains(part)).map(|(_, alternative)| *alternative);
     let hint = namesake.or(replacement).map(|alternative| format!(" Use {alternative}.")).unwrap_or_default();
     Err(Error::config(format_args!(
@@ -267,7 +268,8 @@ mod tests {
         }
         let error = plugins.connector("com.github.jcustenborder.kafka.connect.spooldir.SpoolDirCsvSourceConnector").err().unwrap();
         assert!(error.to_string().contains("Use LogFileSourceConnector."), "{error}");
-        assert!(plugins.transform("io.confluent.connect.transforms.Filter").err().unwrap().to_string().contains("Use Filter."));
+        assert!(!plugins.transform("io.debezium.transforms.Filter").err().unwrap().to_string().contains("Use "));
+        assert!(plugins.transform("regexrouter").err().unwrap().to_string().contains("Use RegexRouter."));
         let error = plugins.converter("io.apicurio.registry.utils.converter.AvroKafkaConverter").err().unwrap();
         assert!(error.to_string().contains("Use AvroConverter."), "{error}");
         assert!(plugins.converter("").is_err());

@@ -139,6 +139,8 @@ impl WorkerBuilder {
             local: watch::Sender::default(),
             health: watch::Sender::new(Health::Starting),
             generation: 0.into(),
+            lease: Default::default(),
+            has_older_workers: false.into(),
             control: Default::default(),
         };
         Worker::start(Arc::new(shared), listeners, if self.is_alone { Mode::Standalone } else { mode }).await
@@ -211,7 +213,7 @@ impl Worker {
             }
             Mode::Distributed => {
                 let (member, (signal, stop)) = (Member::new(shared.clone(), supervisor.clone())?, oneshot::channel());
-                Some((signal, OwnedTask::spawn(take_part(shared.clone(), supervisor.clone(), member, stop, failure.clone()))))
+                Some((signal, OwnedTask::spawn(take_part(shared.clone(), member, stop, failure.clone()))))
             }
         };
         let url = listeners.as_ref().map(|listeners| listeners.url.clone());
@@ -223,13 +225,7 @@ impl Worker {
 }
 
 /// The jobs stop before the worker leaves, so that no other worker starts them too early.
-async fn take_part(
-    shared: Arc<Shared>,
-    supervisor: Supervisor,
-    mut member: Member,
-    stop: oneshot::Receiver<()>,
-    failure: watch::Sender<Option<Error>>,
-) {
+async fn take_part(shared: Arc<Shared>, mut member: Member, stop: oneshot::Receiver<()>, failure: watch::Sender<Option<Error>>) {
     tokio::select! {
         biased;
         _ = stop => {}
@@ -238,7 +234,7 @@ async fn take_part(
             failure.send_replace(Some(error));
         }
     }
-    supervisor.assign(Assigned::Jobs(BTreeSet::new())).await;
+    member.stop_jobs().await;
     if !matches!(timeout(shared.settings.flush_timeout, publisher::publish(&shared)).await, Ok(Ok(()))) {
         tracing::warn!("final_statuses_not_written");
     }

@@ -6,7 +6,7 @@
 
 use serde_json::Value as Json;
 
-use super::Alteration;
+use super::Loss;
 use super::json_value::Format;
 use crate::{Field, Schema, Value};
 
@@ -21,17 +21,21 @@ pub enum EarlierValue {
 }
 
 impl EarlierValue {
-    /// For a column that was filled although it may be renamed. That is right if another column was dropped, which is more common.
-    pub const MAY_BE_RENAMED: Alteration = Alteration {
-        change: "the earlier rows got the value with which a column was added, which is wrong if it is a renamed column",
-        remedy: "after a rename, copy the table again with a snapshot; drop the columns that the source no longer has",
+    /// For a new column of a captured table that has lost another column.
+    pub const MAY_BE_RENAMED: Loss = Loss {
+        change: "the record has a new field and lacks a column, so the earlier rows get wrong values if that column was renamed",
+        remedy: "rename that column or add the new one in the table",
     };
 
-    /// For a column that was left null because it may be renamed.
-    pub const UNFILLED_IF_RENAMED: Alteration = Alteration {
-        change: "the earlier rows have a null in a new column, which is wrong if it is a renamed column or the source has filled it",
-        remedy: "in that case, copy the table again with a snapshot; then drop the columns that the source no longer has",
+    pub const UNFILLED: Loss = Loss {
+        change: "the earlier rows would have a null in a new column, because the record does not say which value the source gave them",
+        remedy: "add the column yourself and copy the table again with a snapshot",
     };
+
+    /// Whether `row` is that of a captured table. Other records gain and lose fields without a change of the earlier ones.
+    pub fn is_captured(row: &Schema) -> bool {
+        row.name().is_some_and(|name| name.ends_with(".Value"))
+    }
 
     /// `row` with the statements for the fields for which `stated` has one.
     pub fn state_in(row: Schema, stated: impl Fn(&Field) -> Option<Self>) -> Schema {
@@ -44,10 +48,8 @@ impl EarlierValue {
     pub fn of(row: &Schema, name: &str, may_be_renamed: bool) -> Self {
         let Some(Field { schema, .. }) = row.fields().iter().find(|field| field.name == name) else { return Self::Unknown };
         let statements = row.parameters().get(PARAMETER).and_then(|text| serde_json::from_str::<Json>(text).ok());
-        // Other records lose and gain optional fields routinely, and no snapshot could copy them again.
-        let is_captured = row.name().is_some_and(|name| name.ends_with(".Value"));
         match statements.as_ref().and_then(|statements| statements.get(name)) {
-            None if may_be_renamed && is_captured => Self::Unknown,
+            None if may_be_renamed && Self::is_captured(row) => Self::Unknown,
             None if schema.is_optional() && schema.default_value().is_none() => Self::Known(Value::Null),
             None if may_be_renamed => Self::Unknown,
             None => constant_default(schema).cloned().map_or(Self::Unknown, Self::Known),

@@ -8,14 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 
-use super::{Alteration, is_exact_double};
+use super::Loss;
 use crate::{Decimal, Error, Result, Schema, Struct, Type, Value};
 
-const NULL_TO_DEFAULT: Alteration = Alteration::null_to_default("set replace.null.with.default=false for JsonConverter");
-const DROPPED: Alteration = Alteration { change: "a member that the schema lacks was dropped", remedy: "add the field to the schema" };
-
-const ROUNDED: Alteration =
-    Alteration { change: "a JSON number was rounded to a float", remedy: "send it as a string, or with a decimal schema" };
+const UNDECLARED: Loss = Loss { change: "the schema lacks a member of the value, which would be dropped", remedy: "add it to the schema" };
 
 #[derive(Debug, Clone, Copy)]
 pub struct Format {
@@ -55,18 +51,12 @@ impl Format {
             Value::Struct(row) => write_all(*b"{}", row.schema().fields().iter().zip(row.values()), out, |(field, value), out| {
                 write_json(&field.name, out)?;
                 out.push(b':');
-                let value = if self.null_to_default { NULL_TO_DEFAULT.or_default(row.schema(), field, value) } else { value };
                 self.write(value, Some(&field.schema), out)
             }),
         }
     }
 
     pub fn read(self, schema: &Schema, text: &str) -> Result<Value> {
-        self.read_field(schema, text, (None, ""))
-    }
-
-    /// `place` is the name of the nearest struct and of its field.
-    fn read_field(self, schema: &Schema, text: &str, place: (Option<&str>, &str)) -> Result<Value> {
         let text = text.trim_ascii();
         if text == "null" {
             let value = self.default_for(schema).cloned().unwrap_or_default();
@@ -74,10 +64,7 @@ impl Format {
         }
         // The parser's own message would quote the record.
         let mismatch = |_| Error::data(format_args!("expected a JSON value of type {}", schema.kind().name()));
-        if is_rounded(schema.kind(), text) {
-            ROUNDED.report(place.0, place.1);
-        }
-        let read = |schema: &Schema, text: &RawValue| self.read_field(schema, text.get(), place);
+        let read = |schema: &Schema, text: &RawValue| self.read(schema, text.get());
         let float = || typed::<String>(text).ok().and_then(|name| name.parse::<f64>().ok()).filter(|number| !number.is_finite());
         match (schema.kind(), schema.name()) {
             (Type::Int32, Some(Schema::DATE)) => typed(text).map(Value::Date),
@@ -89,6 +76,7 @@ impl Format {
             (Type::Int16, _) => typed(text).map(Value::Int16),
             (Type::Int32, _) => typed(text).map(Value::Int32),
             (Type::Int64, _) => typed(text).map(Value::Int64),
+            (Type::Float32, _) if typed(text).is_ok_and(f32::is_infinite) => return Err(Error::data("the number exceeds a float32")),
             (Type::Float32, _) => typed(text).or_else(|error| float().map(|number| number as f32).ok_or(error)).map(Value::Float32),
             (Type::Float64, _) => typed(text).or_else(|error| float().ok_or(error)).map(Value::Float64),
             (Type::String, _) => typed(text).map(Value::String),
@@ -109,17 +97,16 @@ impl Format {
             (Type::Struct(fields), _) => {
                 let members = members(text).map_err(mismatch)?;
                 let values = fields.iter().map(|field| {
-                    let text = members.get(&field.name).map(|text| text.get());
-                    if self.null_to_default && text == Some("null") && field.schema.default_value().is_some() {
-                        return Ok(NULL_TO_DEFAULT.or_default(schema, field, &Value::Null).clone());
-                    }
-                    let text = text.unwrap_or("null");
-                    let value = self.read_field(&field.schema, text, (schema.name(), &field.name));
+                    let value = match (members.get(&field.name), field.schema.default_value()) {
+                        (None, Some(default)) => Ok(default.clone()),
+                        (text, _) => self.read(&field.schema, text.map_or("null", |text| text.get())),
+                    };
                     value.map_err(|error| error.context(format_args!("field {}", field.name)))
                 });
                 let row = Struct::new(schema.clone(), values.collect::<Result<_>>()?)?;
                 if fields.iter().filter(|field| members.contains_key(&field.name)).count() < members.len() {
-                    members.keys().filter(|name| row.get(name).is_none()).for_each(|name| DROPPED.report(schema.name(), name));
+                    let mut undeclared = members.iter().filter(|(name, text)| row.get(name).is_none() && text.get() != "null");
+                    undeclared.try_for_each(|(name, _)| UNDECLARED.check(name))?;
                 }
                 return Ok(Value::Struct(row));
             }
@@ -175,37 +162,6 @@ pub fn schemaless(json: Json) -> Result<Value> {
             Value::Map(members.into_iter().map(|(name, json)| Ok((name.into(), schemaless(json)?))).collect::<Result<_>>()?)
         }
     })
-}
-
-/// Reports the numbers of a valid JSON text that [`schemaless`] rounds, each under the nearest name before it.
-pub fn report_rounding(mut text: &str) {
-    let (mut name, is_digit) = ("", |character: char| character.is_ascii_digit() || "+-.eE".contains(character));
-    while let Some(start) = text.bytes().position(|byte| byte == b'"' || byte == b'-' || byte.is_ascii_digit()) {
-        let token;
-        if let Some(rest) = text[start..].strip_prefix('"') {
-            let is_end = |at: &usize| rest[..*at].bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 0;
-            let Some(end) = rest.match_indices('"').map(|(at, _)| at).find(is_end) else { return };
-            (token, text) = (&rest[..end], &rest[end + 1..]);
-            name = if text.trim_ascii_start().starts_with(':') { token } else { name };
-        } else {
-            (token, text) = text[start..].split_at(text[start..].find(|it| !is_digit(it)).unwrap_or(text.len() - start));
-            let is_short = token.len() <= 15 && token.bytes().all(|byte| byte <= b'9');
-            if !is_short && token.parse::<i64>().is_err() && token.parse::<u64>().is_err() && is_rounded(&Type::Float64, token) {
-                ROUNDED.report(None, name);
-            }
-        }
-    }
-}
-
-fn is_rounded(kind: &Type, text: &str) -> bool {
-    match kind {
-        Type::Float64 => !is_exact_double(text),
-        // It is exact if it is the float's shortest text, or its value.
-        Type::Float32 => text.parse::<f32>().ok().zip(text.parse::<f64>().ok()).is_some_and(|(single, double)| {
-            f64::from(single) != double && single.to_string().parse() != Ok(double) || !is_exact_double(text)
-        }),
-        _ => false,
-    }
 }
 
 pub fn write_json(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) -> Result<()> {

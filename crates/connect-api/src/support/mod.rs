@@ -1,36 +1,45 @@
 //! Code that the runtime shares with the built-in connectors. It is not part of the API, and may change in any release.
 
-mod alteration;
 mod assignment;
 pub mod avro;
 mod column_default;
 mod currency;
+mod destinations;
 mod foreign;
 pub mod json_value;
+mod loss;
+mod near_miss;
 mod partitions;
+mod placeholder;
 mod plain_json;
 mod rewrite;
 mod source_metrics;
 mod table_definition;
 mod time_format;
+mod unlogged;
 mod violation;
 
 use std::io::Read;
 use std::path::Path;
 
-pub use self::alteration::{Alteration, is_exact_double};
 pub use self::assignment::Assignment;
 pub use self::column_default::EarlierValue;
 pub use self::currency::{CapturedTable, Checkpoint, Marks};
+pub use self::destinations::{Destinations, TopicLayout};
 pub use self::foreign::ForeignOption;
+pub use self::loss::{INEXACT_FIELDS, Loss, WHOLE_KEY, WHOLE_VALUE, is_exact_double, lists_field};
+pub use self::near_miss::is_near_miss;
 pub use self::partitions::{Outcome, PartitionState, Progress};
+pub use self::placeholder::Placeholder;
 pub use self::plain_json::read_plain_json;
 pub use self::rewrite::Rewrite;
 pub use self::source_metrics::{OutdatedTable, Outlook, SourceMetrics, SourceSample};
 pub use self::table_definition::{REST_FACTOR, RepairMark, TableDefinition};
 pub use self::time_format::{PatternItem, TimeFormat};
+pub use self::unlogged::{UNLOGGED_HEADER, is_partial_row, unlogged_fields, unlogged_header};
 pub use self::violation::Violation;
 pub use crate::data::Scalar;
+pub use crate::sink::SinkAbilities;
 pub use crate::source::canonical;
 use crate::{Error, Properties, Result};
 

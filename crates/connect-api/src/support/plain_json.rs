@@ -1,22 +1,47 @@
-//! Parses JSON without a schema straight into a [`Value`], which equals that of [`schemaless`](super::json_value::schemaless).
+//! Parses JSON without a schema straight into a [`Value`]. A number that no double holds becomes a decimal.
 
 use std::fmt;
 
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 
-use super::json_value::report_rounding;
+use super::is_exact_double;
+use super::json_value::members;
 use crate::{Error, Result, Value};
 
-/// Fails beyond 128 levels of nesting. It reports the numbers that it rounds.
+/// Fails beyond 128 levels of nesting.
 pub fn read_plain_json(text: &str) -> Result<Value> {
     let mut reader = Reader { has_float: false };
     let mut parser = serde_json::Deserializer::from_str(text);
     let value = reader.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
     let value = value.map_err(|error| Error::data(format_args!("invalid JSON: {error}")))?;
-    if reader.has_float {
-        report_rounding(text);
+    if reader.has_float && has_rounded_number(text) { read_exactly(text.trim_ascii()) } else { Ok(value) }
+}
+
+/// It can also find one within a string, which only costs time.
+fn has_rounded_number(text: &str) -> bool {
+    let mut tokens = text.as_bytes().split(|byte| !byte.is_ascii_digit() && !b"+-.eE".contains(byte));
+    tokens.any(|token| token.len() > 4 && str::from_utf8(token).is_ok_and(is_rounded))
+}
+
+fn is_rounded(number: &str) -> bool {
+    number.parse::<i64>().is_err() && number.parse::<u64>().is_err() && !is_exact_double(number)
+}
+
+/// `text` is valid JSON, whose depth the first pass has limited.
+fn read_exactly(text: &str) -> Result<Value> {
+    match text.as_bytes().first() {
+        Some(b'{') => {
+            let members = members(text).map_err(Error::data)?.into_iter();
+            members.map(|(name, text)| Ok((name.into(), read_exactly(text.get())?))).collect::<Result<_>>().map(Value::Map)
+        }
+        Some(b'[') => {
+            let items: Vec<&RawValue> = serde_json::from_str(text).map_err(Error::data)?;
+            items.iter().map(|text| read_exactly(text.get())).collect::<Result<_>>().map(Value::Array)
+        }
+        Some(b'-' | b'0'..=b'9') if is_rounded(text) => text.parse().map(Value::Decimal),
+        _ => Reader { has_float: false }.deserialize(&mut serde_json::Deserializer::from_str(text)).map_err(Error::data),
     }
-    Ok(value)
 }
 
 struct Reader {
@@ -96,14 +121,25 @@ fn name(member: &(Value, Value)) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::support::json_value::{parse, schemaless};
+    use crate::support::json_value::{Format, parse, schemaless};
+
+    #[test]
+    fn a_number_keeps_its_digits() {
+        let text = r#"{"a":[1234567890123456.789,0.5,"9007199254740993.5"],"b":123456789012345678901234567890,"c":7}"#;
+        let mut written = Vec::new();
+        Format { numeric_decimals: true, null_to_default: false }.write(&read_plain_json(text).unwrap(), None, &mut written).unwrap();
+        assert_eq!(str::from_utf8(&written), Ok(text));
+    }
 
     #[test]
     fn every_short_text_reads_as_it_does_through_a_tree() {
         let parts = ["{", "}", "[", "]", ",", r#""b":"#, r#""a":1,"#, r#""\u0061":null"#, "-0.5e1", "18446744073709551615"];
         for number in 0..200_000_usize {
             let text = String::from_iter(number.to_string().bytes().rev().map(|digit| parts[usize::from(digit - b'0')]));
-            assert_eq!(read_plain_json(&text), parse(&text).and_then(schemaless), "{text}");
+            let (direct, by_tree) = (read_plain_json(&text), parse(&text).and_then(schemaless));
+            // The tree rounds a longer number.
+            let is_long = text.contains("6151") || text.contains("e11");
+            assert!(direct == by_tree || is_long && direct.is_ok() == by_tree.is_ok(), "{text}");
         }
     }
 }

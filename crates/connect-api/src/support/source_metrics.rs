@@ -51,8 +51,10 @@ impl fmt::Display for Outlook {
             Self::Planned => f.write_str("it will be copied"),
             Self::Copying => f.write_str("it is being copied"),
             Self::Failed(error) => write!(f, "its snapshot has failed: {error}"),
-            Self::NeedsSignal { truncates: true } => f.write_str("copy it again with a signal that sets truncate"),
-            Self::NeedsSignal { truncates: false } => f.write_str("copy it again with a signal"),
+            Self::NeedsSignal { truncates: true } => {
+                f.write_str("empty its copies and copy it again with a signal, or list it in outdated.dismissed")
+            }
+            Self::NeedsSignal { truncates: false } => f.write_str("copy it again with a signal, or list it in outdated.dismissed"),
             Self::NeedsRepair => f.write_str("have it copied again"),
             Self::Needs(remedy) => f.write_str(remedy),
         }

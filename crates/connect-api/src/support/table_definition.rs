@@ -1,4 +1,4 @@
-//! The definition of a source's table, which capture with `repair.enabled` puts in the schema of each change event.
+//! The definition of a source's table, which capture with `faithful.copy` puts in the schema of each change event.
 //!
 //! A truncation with a definition replaces the table's copy: afterwards, the copy has no rows, and exactly those columns and that key.
 //! Until the next such truncation, the events can only gain columns.
@@ -38,17 +38,11 @@ impl<'a> TableDefinition<'a> {
 
     /// The columns that the source's table has and the row lacks. `truncation` is the record with this definition.
     pub fn excluded(self, truncation: &Record) -> crate::Result<Vec<String>> {
-        // Topics hold truncations of earlier releases, which have the names in a header.
-        let header = truncation.headers.iter().find(|header| header.name == EXCLUDED).map(|header| &header.value.value);
-        let names = match (self.row.parameters().get(EXCLUDED), header) {
-            (None, None) => Ok(Vec::new()),
-            (Some(text), _) | (None, Some(Value::String(text))) => serde_json::from_str(text),
-            (None, Some(Value::Bytes(bytes))) => serde_json::from_slice(bytes),
-            // The default header converter parses JSON.
-            (None, Some(Value::Array(names))) => Ok(names.iter().map(Value::to_string).collect()),
-            (None, Some(other)) => return Err(crate::Error::data(format_args!("the header {EXCLUDED} is a {}", other.type_name()))),
-        };
-        names.map_err(|error| crate::Error::data(error).context(EXCLUDED))
+        match self.row.parameters().get(EXCLUDED) {
+            Some(text) => serde_json::from_str(text).map_err(|error| crate::Error::data(error).context(EXCLUDED)),
+            // Topics hold truncations of earlier releases, which have the names in a header.
+            None => super::unlogged::names_in_header(truncation, EXCLUDED),
+        }
     }
 
     /// `envelope` is the schema of a record's value.

@@ -1,4 +1,4 @@
-//! What capture knows about the copies of its tables: which are out of date, and with `repair.enabled`, when to copy them again.
+//! What capture knows about the copies of its tables: which are out of date, and with `faithful.copy`, when to copy them again.
 //!
 //! With that option, the changes of an outdated table are not sent. Its repair begins with a truncation that has the table's definition,
 //! so a sink never gets a record that does not fit its copy (D6). The exception is a *stale* table, which lacks some changes but has kept
@@ -30,11 +30,11 @@ const CHANGED: &str = "its columns, its key or the form of its values have chang
 pub(crate) struct Copies {
     /// The time since the task's start, which the caller sets before each use.
     pub(super) now: Duration,
-    /// `repair.delay.ms`, with `repair.enabled`.
+    /// `repair.delay.ms`, with `faithful.copy`.
     delay: Option<Duration>,
     outlines: BTreeMap<TableName, Outline>,
     outdated: BTreeMap<TableName, Outdated>,
-    /// The ID of the last `repair.request` that was applied.
+    /// The ID of the last `repair.request` or `outdated.dismissed` that was applied.
     request: Option<String>,
     /// The tables whose changes the log lacks for a lasting reason. Each start finds them again.
     pub(crate) uncovered: BTreeMap<TableName, Uncovered>,
@@ -74,12 +74,20 @@ pub(crate) struct StoredCopies {
     staged: BTreeSet<TableName>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_followed_cascades: bool,
+    /// Releases before 0.12.0 show that only by their outlines.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_repairs: bool,
 }
 
 impl StoredCopies {
     #[cfg(all(feature = "mysql", feature = "postgres"))]
     pub(super) fn into_staged(self) -> BTreeSet<TableName> {
         self.staged
+    }
+
+    /// Whether the task that stored it had repairs.
+    pub(super) fn has_repairs(&self) -> bool {
+        self.has_repairs || !self.outlines.is_empty()
     }
 
     /// The tables that have a copy.
@@ -91,7 +99,7 @@ impl StoredCopies {
 impl Copies {
     /// Without `delay`, it repairs nothing.
     pub(super) fn restore(stored: StoredCopies, delay: Option<Duration>) -> Self {
-        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades } = stored;
+        let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades, .. } = stored;
         let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
         let suspects = outlines.keys().cloned().collect();
         let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect();
@@ -107,6 +115,7 @@ impl Copies {
             request: self.request.clone(),
             staged: self.staged.clone(),
             has_followed_cascades: self.has_followed_cascades,
+            has_repairs: self.delay.is_some(),
         };
         (stored != StoredCopies::default()).then_some(stored)
     }
@@ -161,12 +170,18 @@ impl Copies {
 
     /// The topic of `table` lacks a change of its rows. A running snapshot goes on, and another follows it.
     pub(crate) fn on_missed_change(&mut self, table: &TableName, reason: &str) {
-        assert!(self.delay.is_some(), "only a repair makes up for a missed change");
         let Some(outdated) = self.outdated.get_mut(table) else {
+            if self.delay.is_none() {
+                tracing::warn!(table = ?table.to_string(), reason, remedy = Remedy::CopyAgain.text(), "table_changed_outside_log");
+            }
             let damage = if self.outlines.contains_key(table) { Damage::Stale } else { Damage::Wrong };
             return self.plan(table, reason, damage);
         };
         self.is_dirty |= outdated.on_missed_change(reason);
+        if self.delay.is_none() && !outdated.needs_truncation() {
+            outdated.set_damage(Damage::Wrong);
+            self.is_dirty = true;
+        }
     }
 
     /// A change cannot be read. Without `table`, it may belong to any.
@@ -188,11 +203,15 @@ impl Copies {
         self.is_dirty = true;
     }
 
-    /// Applies `repair.request` once.
+    /// Applies `repair.request` once, or without repairs, `outdated.dismissed`.
     pub(super) fn apply_request(&mut self, request: &str, pattern: &Regex) {
         let id = request.split(':').next().unwrap_or_default();
         if self.request.replace(id.to_owned()).as_deref() == Some(id) {
             return;
+        }
+        self.is_dirty = true;
+        if self.delay.is_none() {
+            return self.outdated.retain(|table, _| !pattern.is_match(&table.to_string()));
         }
         let tables = Vec::from_iter(self.outlines.keys().filter(|table| pattern.is_match(&table.to_string())).cloned());
         tables.iter().for_each(|table| self.outdate(table, "a new copy was requested", true));
@@ -282,8 +301,8 @@ impl Copies {
 
     /// A snapshot of all rows begins.
     pub(super) fn on_begun(&mut self, table: &TableName, is_truncated: bool) {
-        let is_enough = |outdated: &&mut Outdated| is_truncated || self.delay.is_none() && !outdated.needs_truncation();
-        if let Some(outdated) = self.outdated.get_mut(table).filter(is_enough) {
+        let is_enough = is_truncated || self.delay.is_none();
+        if let Some(outdated) = self.outdated.get_mut(table).filter(|_| is_enough) {
             outdated.on_begun(self.now, self.streamed_ms);
             self.is_dirty = true;
         }
@@ -303,7 +322,7 @@ impl Copies {
         let copied = self.outdated.remove(table).expect("it is being copied");
         self.is_dirty = true;
         self.rests_until.insert(table.clone(), self.now + copied.rest(self.now).max(self.delay.unwrap_or_default()));
-        if let Some(reason) = copied.next_reason().filter(|_| self.delay.is_some()) {
+        if let Some(reason) = copied.next_reason() {
             self.on_missed_change(table, reason);
             self.outdated.get_mut(table).expect("it has missed a change").follow(&copied);
         }

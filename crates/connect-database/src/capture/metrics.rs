@@ -9,6 +9,7 @@ pub(crate) struct Metrics {
     pub(crate) lag_millis: Metric,
     /// Set by the database's reader.
     pub(crate) lag_bytes: Metric,
+    pub(crate) stalled: Metric,
     pub(crate) retained_bytes: Metric,
     pub(crate) snapshot_running: Metric,
     pub(crate) snapshot_tables_remaining: Metric,
@@ -25,7 +26,12 @@ pub(crate) struct Metric(AtomicU64);
 impl Metrics {
     pub(super) fn samples(&self) -> Vec<SourceSample> {
         let rows = [
-            ("capture_lag_milliseconds", "The age of the last change when it was read; 0 once the log is idle.", &self.lag_millis),
+            (
+                "capture_lag_milliseconds",
+                "The age of the last change when it was read, or the length of a stall; 0 once the log is idle.",
+                &self.lag_millis,
+            ),
+            ("capture_stalled", "1 while the database's log is ahead and the server sends none of it.", &self.stalled),
             ("capture_log_lag_bytes", "Bytes of the database's log after the committed offset.", &self.lag_bytes),
             ("capture_slot_retained_bytes", "Bytes of write-ahead log that the replication slot keeps.", &self.retained_bytes),
             ("capture_snapshot_running", "1 until the initial snapshot is complete.", &self.snapshot_running),

@@ -3,12 +3,13 @@
 //! A reader task pulls from the database and passes batches to [`Source::poll`] through a channel of one batch, so memory does not
 //! grow with a table or a transaction.
 //!
-//! Reading order: this file; `options`, `settings` and `selection`; `offset` and `progress` (resuming); `mapping`, `inexact`, `table`,
+//! Reading order: this file; `options`, `settings`, `selection` and `hidden`; `offset` and `progress` (resuming); `mapping`, `inexact`, `table`,
 //! `rewrite`, `naming`, `source` and `transaction` (the parts of a record); `outbox`; `output`; `signal` and `signal_topic`;
 //! `outline` and `copies` (outdated tables); `topics`; `checkpoints` (how current the topics are); `task_state`; `metrics`.
 
 mod checkpoints;
 pub(super) mod copies;
+mod hidden;
 mod inexact;
 pub(super) mod mapping;
 pub(super) mod metrics;
@@ -113,6 +114,11 @@ pub(super) trait Database: Send + Sized + 'static {
 
     /// The captured tables, except those whose missing rows `open` has reported.
     async fn columns(&mut self) -> Result<TableColumns>;
+
+    /// Fails if a table's records would get other keys than an earlier release or Debezium gave them.
+    async fn check_former_keys(&mut self) -> Result<()> {
+        Ok(())
+    }
 
     /// Where to start without a snapshot.
     async fn first_position(&mut self) -> Result<Self::Position>;
@@ -237,7 +243,13 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
             offset.snapshot = Some(Progress::new(Replay::Everything));
             resume = Some(offset.to_json()?);
         }
-        let settings = Arc::new(Settings::new(task.config, D::NAMESPACE, task.exactly_once, format)?);
+        // Such a worker would take the task over without repairs, unless it finds their former option.
+        if task.has_older_workers && task.config.flag(crate::faithful::KEY.name) && !task.config.flag("repair.enabled") {
+            return Err(Error::retriable("faithful.copy begins its repairs once every worker runs 0.12.0; upgrade the other workers"));
+        }
+        let mut settings = Settings::new(task.config, D::NAMESPACE, task.exactly_once, format)?;
+        settings.destinations = task.destinations;
+        let settings = Arc::new(settings);
         // The stored position is not durable yet: `open` may move it back. The reader commits its own first.
         let (durable, _watcher) = (watch::Sender::new(None), OwnedTask::spawn(D::watch(settings.clone())));
         Ok(Box::new(Task::<D> { settings, reader: None, resume, last_batch_incomplete: false, durable, _watcher }))
@@ -290,6 +302,12 @@ impl<D: Database> Source for Task<D> {
         Ok(())
     }
 
+    fn stall(&mut self) -> Option<String> {
+        let cause = "the database's log is ahead, but the server sends none of it; with a failover slot, check that the standbys in \
+            synchronized_standby_slots are connected";
+        (self.settings.metrics.stalled.get() > 0).then(|| cause.to_owned())
+    }
+
     fn metrics(&self) -> Option<Arc<dyn SourceMetrics>> {
         Some(self.settings.state.clone())
     }
@@ -317,18 +335,13 @@ impl Remedy {
     pub(super) fn text(self) -> &'static str {
         match self {
             Self::CopyAgain => {
-                "unless its columns and all its values are the same as before, copy it again with a signal that sets truncate"
+                "unless its rows are the same as before, empty its copies once their sinks have caught up, and copy it again with a signal"
             }
-            Self::Copy => "copy it with a signal; if it was captured before, set truncate in the signal to remove the rows deleted since",
+            Self::Copy => "copy it with a signal; if it was captured before, first empty its copies",
             Self::Retype => "give the column the new type in the table's copies, in a session whose time zone is UTC",
-            Self::Redefine => {
-                "copy the table again with a signal, unless the column keeps its name, its default and whether it may be null, and its \
-                type is the same or a wider text, integer, decimal or enum; after any other new type, wait until its sinks have caught up \
-                or stopped, drop the table in its copies, and set truncate in the signal"
-            }
-            Self::Recreate => {
-                "nothing if an integer or decimal has only become wider, without USING; otherwise wait until its sinks have caught up or \
-                stopped, drop the table in its copies, which keep the former type, and copy it again with a signal that sets truncate"
+            Self::Redefine | Self::Recreate => {
+                "unless the column has only become wider, drop the table in its copies once their sinks have caught up, and copy it \
+                again with a signal"
             }
             Self::DropColumn => {
                 "once its sinks have caught up, drop the column in the table's copies, unless the source has a column of that name again; \
@@ -341,7 +354,7 @@ impl Remedy {
 
 fn restore_copies(settings: &Settings, stored: Option<StoredCopies>, topics: StoredTopics) -> Result<()> {
     let delay = settings.config.millis("repair.delay.ms")?;
-    let mixed = settings.restore_topics(topics, stored.as_ref());
+    let mixed = settings.restore_topics(topics, stored.iter().flat_map(StoredCopies::tables));
     let mut copies = settings.copies();
     *copies = Copies::restore(stored.unwrap_or_default(), settings.repairs.then_some(delay));
     mixed.iter().for_each(|table| copies.outdate(table, "it has shared its topic with another table", true));
@@ -352,8 +365,24 @@ fn restore_copies(settings: &Settings, stored: Option<StoredCopies>, topics: Sto
     apply_request(settings, &mut copies)
 }
 
+/// After a gap in the log.
+fn start_over(settings: &Settings, reason: &str) -> Result<()> {
+    let remedy = if settings.repairs {
+        "none; capture copies every table again"
+    } else {
+        "delete the rows that the source has lost from the copies"
+    };
+    tracing::warn!(?reason, remedy, "snapshot_needed");
+    if settings.repairs {
+        settings.copies().start_over();
+        apply_request(settings, &mut settings.copies())?;
+    }
+    Ok(())
+}
+
 fn apply_request(settings: &Settings, copies: &mut Copies) -> Result<()> {
-    if let Some((request, pattern)) = settings.config.get("repair.request").zip(settings::requested_tables(&settings.config)?) {
+    let option = settings::request_option(settings.repairs);
+    if let Some((request, pattern)) = settings.config.get(option).zip(settings::requested_tables(&settings.config, option)?) {
         copies.apply_request(request, &pattern);
     }
     Ok(())
@@ -365,34 +394,37 @@ async fn read<D: Database>(
     durable: watch::Sender<Option<D::Position>>,
     batches: mpsc::Sender<SourceBatch>,
 ) -> Result<()> {
+    let has_former_keys = resume.as_ref().is_some_and(crate::migration::has_former_keys);
     let mut resume = resume.as_ref().map(Offset::<D::Position>::parse).transpose()?;
+    // Its topics have plain names, which their tables keep.
+    let begins_repairs =
+        settings.repairs && resume.as_ref().is_some_and(|offset| !offset.copies.as_ref().is_some_and(StoredCopies::has_repairs));
     settings.definitions.set(resume.as_ref().and_then(|offset| offset.definitions.clone()));
     settings.state.checkpoints().on_new_reader();
     let topics = resume.as_ref().map(|offset| offset.topics.clone()).unwrap_or_default();
-    restore_copies(&settings, resume.as_mut().and_then(|offset| offset.copies.take()), topics)?;
+    restore_copies(&settings, resume.as_mut().and_then(|offset| offset.copies.take()), topics.clone())?;
     let mut abandoned = None;
     let mut database = match D::open(settings.clone(), resume.as_mut().map(|offset| &mut offset.position), durable.subscribe()).await? {
         Ok(database) => database,
         Err(Gap(reason)) if ["when_needed", "always"].iter().any(|mode| settings.config.is("snapshot.mode", mode)) => {
-            let risk = "a snapshot removes no row, so copies keep the rows that were deleted meanwhile";
-            let remedy = "copy the tables again with a signal that sets truncate";
-            if settings.repairs {
-                tracing::warn!(?reason, remedy = "none; capture copies every table again", "snapshot_needed");
-                settings.copies().start_over();
-                apply_request(&settings, &mut settings.copies())?;
-            } else {
-                tracing::warn!(?reason, risk, remedy, "snapshot_needed");
-            }
+            start_over(&settings, &reason)?;
             abandoned = resume.take();
             durable.send_replace(None);
             D::open(settings.clone(), None, durable.subscribe()).await??
         }
         Err(gap) => return Err(gap.into()),
     };
+    let columns = database.columns().await?;
+    settings.hidden.check_spelling(&columns)?;
+    if begins_repairs {
+        settings.restore_topics(topics, columns.keys());
+    } else if has_former_keys && !settings.repairs {
+        database.check_former_keys().await?;
+    }
     // A snapshot that has yet to begin copies everything.
     let former = resume.as_ref().filter(|offset| !offset.snapshot.as_ref().is_some_and(Progress::is_new));
     if let Some(former) = former.and_then(|offset| offset.selection.as_ref()).filter(|former| **former != settings.selection.to_stored()) {
-        former.report_additions(&settings, &database.columns().await?)?;
+        former.report_additions(&settings, &columns)?;
     }
     let (mut offset, snapshot) = match resume {
         // A table without a copy is repaired like any other.
@@ -413,6 +445,10 @@ async fn read<D: Database>(
         offset.agenda = abandoned.agenda;
     }
     let mut output = Output::new(settings.clone(), batches, offset);
+    output.known_tables = columns.into_keys().collect();
+    if begins_repairs {
+        output.require_destinations().await?;
+    }
     // From here on, a restart notices a gap in the log, and replays the deletes of rows that this run copies.
     output.commit().await?;
     let result = copy_and_stream(&settings, &mut database, snapshot, &mut output).await;

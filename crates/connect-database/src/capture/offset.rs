@@ -100,6 +100,7 @@ impl<P: Position> Offset<P> {
             if P::HAD_BINARY_UUIDS && self.format == Format::Debezium {
                 json[Format::UUID_MEMBER] = "string".into();
             }
+            json[migration::KEYS_MEMBER] = "identity".into();
             let members = [
                 ("snapshot", self.snapshot.as_ref().map(serde_json::to_string)),
                 ("transaction", self.transaction.as_ref().map(serde_json::to_string)),
@@ -148,7 +149,8 @@ impl<P: Position> Offset<P> {
 /// Makes `settings` name the topics as the task does that has stored `offset`.
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 pub(crate) fn restore_topics(settings: &super::Settings, offset: &Json) -> Result<()> {
-    settings.restore_topics(member(offset, "topics")?.unwrap_or_default(), member(offset, "copies")?.as_ref());
+    let copies = member::<StoredCopies>(offset, "copies")?.unwrap_or_default();
+    settings.restore_topics(member(offset, "topics")?.unwrap_or_default(), copies.tables());
     Ok(())
 }
 

@@ -22,15 +22,25 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::optional("column.exclude.list", Kind::Patterns, "The columns to leave out of record values."),
     Key::optional("column.mask.*", Kind::Patterns, "with.N.chars or hash[.v2].ALGORITHM.with.salt.SALT: the columns to mask."),
     Key::optional("column.truncate.*", Kind::Patterns, "to.N.chars: the columns to shorten."),
-    Key::optional("message.key.columns", Kind::String, "The record keys of some tables, as table:column,column;table:column."),
+    Key::optional(
+        "message.key.columns",
+        Kind::String,
+        "The record keys of some tables, as table:column,column;table:column. table: has no key.",
+    ),
     Key::with_default("tombstones.on.delete", Kind::Boolean, "true", "Whether a tombstone follows each delete."),
     crate::faithful::KEY,
-    crate::faithful::REPAIR,
-    crate::faithful::ATOMIC,
-    crate::faithful::UNIQUE_TOPICS,
     Key::with_default("repair.delay.ms", Kind::Integer(0, 3_600_000), "10000", "How long the schema must stay unchanged before a repair."),
     Key::optional("repair.request", Kind::String, "ID:PATTERN. Each new ID has the matching tables copied again."),
-    Key::with_default("skipped.operations", Kind::List, "t", "The operations to leave out: c, u, d, t, or none."),
+    Key::optional(
+        "outdated.dismissed",
+        Kind::String,
+        "ID:PATTERN. Without repairs, each new ID ends the matching tables' being out of date.",
+    ),
+    Key::optional(
+        "skipped.operations",
+        Kind::List,
+        "The operations to leave out: c, u, d, t, or none, which sends truncations without order too.",
+    ),
     Key::with_default("skip.messages.without.change", Kind::Boolean, "false", "Whether to drop updates that change no captured column."),
     Key::optional("skip.changes", Kind::List, "The IDs of unreadable changes to skip, as a failed task reports them."),
     Key::with_default("event.processing.failure.handling.mode", FAILURE_MODES, "fail", "Whether an unreadable change fails the task."),
@@ -56,6 +66,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("max.batch.size", Kind::POSITIVE, "2048", "The number of records at which a batch is sent."),
 ];
 
+const FAITHFUL: &str = "faithful.copy always includes it";
 const NO_QUEUE: &str = "the reader stays one batch ahead of the producer";
 const RESTARTS: &str = "the worker restarts a failed task, as errors.restart.* configures";
 const NO_JMX: &str = "metrics are on the worker's /metrics route";
@@ -66,6 +77,9 @@ const NO_SOURCE_TYPES: &str = "schemas do not carry the database's type names; r
 
 /// A database's own table precedes this one.
 pub(super) const FOREIGN: &[ForeignOption] = &[
+    ForeignOption::harmless("repair.enabled", FAITHFUL),
+    ForeignOption::harmless("repair.atomic", FAITHFUL),
+    ForeignOption::harmless("topic.names.unique", FAITHFUL),
     ForeignOption::harmless("max.queue.*", NO_QUEUE),
     ForeignOption::harmless("poll.*", NO_QUEUE),
     ForeignOption::harmless("queue.provider.type", NO_QUEUE),
@@ -129,7 +143,7 @@ pub(super) const FOREIGN: &[ForeignOption] = &[
         &["${database.server.name}.transaction"],
         "put the part after the prefix in topic.transaction",
     ),
-    ForeignOption::only("truncate.handling.mode", &["skip"], "use skipped.operations=none"),
+    ForeignOption::only("truncate.handling.mode", &["include"], "use skipped.operations=t"),
     ForeignOption::only("sanitize.field.names", &["false"], "use field.name.adjustment.mode=avro"),
     ForeignOption::harmless("database.server.name", "topic.prefix has replaced it, and Debezium 2 and later ignore it too"),
     ForeignOption::refused("column.blacklist", "rename it to column.exclude.list"),

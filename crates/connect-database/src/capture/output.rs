@@ -3,13 +3,16 @@
 //! The methods that add records do not wait. The caller then updates `position`, before it calls one that may send a batch.
 //!
 //! `changes` adds the records of the log, `copy` those of the initial snapshot, and `incremental` those that signals or
-//! `repair` ask for. `currency` finds out as of which time the records are complete.
+//! `repair` ask for. `currency` finds out as of which time the records are complete, `stall` whether the server holds changes back, and
+//! `destination` whether a topic takes a truncation.
 
 mod changes;
 mod copy;
 mod currency;
+mod destination;
 mod incremental;
 mod repair;
+mod stall;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +27,7 @@ pub(crate) use self::changes::Change;
 use self::currency::Probes;
 pub(crate) use self::incremental::{Chunk, Queries, Unreadable};
 use self::incremental::{Inbox, Window};
+use self::stall::Standstill;
 use super::Position;
 use super::offset::Offset;
 use super::progress::Progress;
@@ -78,9 +82,12 @@ pub(crate) struct Output<P> {
     replaced: Option<TableName>,
     /// Whether the stream has stopped for the snapshot of tables without a key.
     pub(super) is_interrupted: bool,
-    /// Whether a change has been read since the last timed commit.
+    /// Whether a change has been read since the last check for a standstill.
     is_active: bool,
+    standstill: Standstill<P>,
     topics: BTreeMap<Arc<str>, TableName>,
+    /// The tables that were captured when the task started.
+    pub(super) known_tables: Vec<TableName>,
 }
 
 impl<P: Position> Output<P> {
@@ -89,6 +96,8 @@ impl<P: Position> Output<P> {
         settings.metrics.snapshot_running.set(offset.snapshot.is_some().into());
         settings.metrics.incremental_tables_remaining.set(offset.agenda.requests.len() as u64);
         Self {
+            standstill: Standstill::new(offset.position.clone(), now),
+            known_tables: Vec::new(),
             position: offset.position,
             batches,
             context: context_headers(&settings, source.connector()),
@@ -137,8 +146,8 @@ impl<P: Position> Output<P> {
             if self.agenda_due_at().is_some_and(|due_at| now >= due_at) {
                 Box::pin(self.advance_agenda()).await?;
             }
-            if now >= self.commit_at && !std::mem::take(&mut self.is_active) {
-                self.settings.metrics.lag_millis.set(0);
+            if now >= self.standstill.check_at {
+                self.standstill.check(&self.position, std::mem::take(&mut self.is_active), now, &self.settings.metrics);
             }
             let ends_split = self.settings.connector_boundaries && self.split_transaction && !self.in_transaction;
             if now >= self.commit_at || ends_split {
@@ -147,7 +156,7 @@ impl<P: Position> Output<P> {
                 self.flush().await?;
             }
             let timers = [(!interval.is_zero()).then_some(self.heartbeat_at), self.agenda_due_at(), self.planning_due_at()];
-            let wake_at = timers.into_iter().flatten().fold(self.commit_at, Instant::min);
+            let wake_at = timers.into_iter().flatten().fold(self.commit_at.min(self.standstill.check_at), Instant::min);
             // While the worker is busy with earlier batches, this one keeps growing.
             let sendable = async {
                 sleep_until(self.send_at).await;
@@ -161,6 +170,11 @@ impl<P: Position> Output<P> {
                 () = sleep_until(wake_at) => {}
             }
         }
+    }
+
+    #[cfg(test)]
+    pub(super) fn request(&mut self, request: super::signal::Request) {
+        self.agenda.requests.push_back(request);
     }
 
     pub(crate) fn set_in_transaction(&mut self, in_transaction: bool) {
@@ -251,8 +265,8 @@ impl<P: Position> Output<P> {
             transaction: self.counts.clone(),
             agenda: self.agenda.clone(),
             definitions: self.settings.definitions.get(),
-            selection: self.settings.is_faithful().then(|| self.settings.selection.to_stored()),
-            copies: self.settings.copies().store().filter(|_| self.settings.is_faithful()),
+            selection: Some(self.settings.selection.to_stored()),
+            copies: self.settings.copies().store(),
             topics: self.settings.stored_topics(),
             ..Offset::new(self.position.clone(), self.settings.format, self.progress.clone())
         };

@@ -1,4 +1,4 @@
-//! The include and exclude lists. With `faithful.copy`, the offset has them, so that the next run reports what they did not select.
+//! The include and exclude lists. The offset has them, so that the next run reports what they did not select.
 
 use std::collections::BTreeMap;
 

@@ -3,11 +3,13 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use milena_connect_api::support::Destinations;
 use milena_connect_api::{Bytes, Config, Error, Json, Problem, Result, Type, Value, json};
 use milena_support::lock;
 use regex::{Regex, RegexBuilder};
 
-use super::copies::{Copies, StoredCopies};
+use super::copies::Copies;
+use super::hidden::Hidden;
 use super::mapping::Modes;
 use super::metrics::Metrics;
 use super::naming::Adjustment;
@@ -17,7 +19,7 @@ use super::selection::{Filter, Selection};
 use super::table::{TableName, is_topic_character};
 use super::task_state::TaskState;
 use super::topics::{StoredTopics, Topics};
-use crate::faithful::{ATOMIC, REPAIR, UNIQUE_TOPICS};
+use crate::faithful::{self, WITHOUT_REPAIRS};
 
 pub(crate) struct Settings {
     pub(crate) config: Config,
@@ -27,10 +29,10 @@ pub(crate) struct Settings {
     pub(crate) definitions: Definitions,
     pub(super) format: Format,
     pub(super) exactly_once: bool,
-    /// `repair.enabled`.
+    /// `faithful.copy`.
     pub(crate) repairs: bool,
     pub(crate) prefix: String,
-    /// With `topic.names.unique`.
+    /// With repairs.
     topics: Option<Mutex<Topics>>,
     /// The only source partition.
     pub(super) partition: Json,
@@ -48,7 +50,9 @@ pub(crate) struct Settings {
     pub(super) selection: Selection,
     copied_tables: Option<Regex>,
     signal_table: Option<String>,
-    masks: Vec<(Regex, Mask)>,
+    pub(crate) hidden: Hidden,
+    /// `None` outside a worker.
+    pub(super) destinations: Option<Arc<dyn Destinations>>,
     /// Tables with the columns of their record keys.
     keys: Vec<(Regex, Vec<Regex>)>,
 }
@@ -73,8 +77,10 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
         check(&format!("{subject}.exclude.list"), Filter::new(config, subject).map(drop));
     }
     check("message.key.columns", keys(config).map(drop));
-    check(REPAIR.name, check_repair(config));
-    check("repair.request", requested_tables(config).map(drop));
+    check(faithful::KEY.name, check_repair(config));
+    for option in [request_option(true), request_option(false)] {
+        check(option, requested_tables(config, option).map(drop));
+    }
     let (option, name) = ("signal.data.collection", config.get("signal.data.collection"));
     check(option, expect(option, name.is_none_or(|name| name.contains('.') && !name.contains(',')), "one table, as schema.table"));
     problems
@@ -82,35 +88,35 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
 
 /// A repair replaces a whole copy, so the topic must have every change, in one order.
 fn check_repair(config: &Config) -> Result<()> {
-    if !config.flag(REPAIR.name) {
-        if let Some(option) = [ATOMIC.name, UNIQUE_TOPICS.name].into_iter().find(|option| config.flag(option)) {
-            return Err(Error::config(format_args!("{option} needs repair.enabled=true")));
-        }
-        return config.get("repair.request").map_or(Ok(()), |_| Err(Error::config("repair.request needs repair.enabled=true")));
-    }
-    if config.is(ATOMIC.name, "false") {
-        return Err(Error::config("every repair is atomic; remove repair.atomic=false"));
-    }
-    let needed = [
-        (crate::faithful::KEY.name, "true"),
-        ("skipped.operations", "none"),
-        ("tombstones.on.delete", "false"),
-        ("topic.creation.default.partitions", "1"),
-    ];
-    if let Some((option, value)) = needed.into_iter().find(|(option, value)| !config.is(option, value)) {
-        return Err(Error::config(format_args!("repair.enabled needs {option}={value}")));
+    if !config.flag(faithful::KEY.name) {
+        return config.get("repair.request").map_or(Ok(()), |_| Err(Error::config("repair.request needs faithful.copy=true")));
     }
     let is_complete = config.is("snapshot.mode", "initial") || config.is("snapshot.mode", "when_needed");
-    if !is_complete || config.get("snapshot.include.collection.list").is_some() {
-        return Err(Error::config("repair.enabled copies every table; remove snapshot.mode and snapshot.include.collection.list"));
+    let obstacles = [
+        ("skipped.operations", config.list("skipped.operations").iter().any(|operation| *operation != "none")),
+        ("tombstones.on.delete", config.flag("tombstones.on.delete")),
+        ("topic.creation.default.partitions", !config.is("topic.creation.default.partitions", "1")),
+        ("topic.creation.default.cleanup.policy", config.list("topic.creation.default.cleanup.policy").contains(&"compact")),
+        ("snapshot.mode", !is_complete),
+        ("snapshot.include.collection.list", config.get("snapshot.include.collection.list").is_some()),
+    ];
+    match obstacles.into_iter().find(|(_, is_set)| *is_set) {
+        Some((option, _)) => {
+            Err(Error::config(format_args!("faithful.copy cannot repair tables with this {option}; remove it, or {WITHOUT_REPAIRS}")))
+        }
+        None => Ok(()),
     }
-    Ok(())
 }
 
-/// The pattern of `repair.request`.
-pub(super) fn requested_tables(config: &Config) -> Result<Option<Regex>> {
-    let parse = |request: &str| whole_name(request.split_once(':').ok_or_else(|| config.invalid("repair.request", "ID:PATTERN"))?.1);
-    config.get("repair.request").map(parse).transpose()
+/// The option with which an operator acts on some tables once.
+pub(super) fn request_option(repairs: bool) -> &'static str {
+    if repairs { "repair.request" } else { "outdated.dismissed" }
+}
+
+/// The pattern of such an `option`.
+pub(super) fn requested_tables(config: &Config, option: &str) -> Result<Option<Regex>> {
+    let parse = |request: &str| whole_name(request.split_once(':').ok_or_else(|| config.invalid(option, "ID:PATTERN"))?.1);
+    config.get(option).map(parse).transpose()
 }
 
 impl Settings {
@@ -118,20 +124,10 @@ impl Settings {
         self.state.copies()
     }
 
-    pub(crate) fn is_faithful(&self) -> bool {
-        self.config.flag(crate::faithful::KEY.name)
-    }
-
-    /// Whether its topics get one partition, in which alone a truncation has an order with the rows.
-    pub(super) fn has_ordered_topics(&self) -> bool {
-        self.config.is("topic.creation.default.partitions", "1")
-    }
-
     /// `namespace` is `Database::NAMESPACE`.
     pub(crate) fn new(config: Config, namespace: &str, exactly_once: bool, format: Format) -> Result<Self> {
         let prefix = config.string("topic.prefix")?.to_owned();
-        let mut masks = config.iter().filter_map(|(name, _)| Mask::parse(&config, name)).collect::<Result<Vec<_>>>()?;
-        masks.sort_by_key(|(_, mask)| mask.rank());
+        let repairs = config.flag(faithful::KEY.name);
         let signal_table = config.get("signal.data.collection").filter(|_| config.list("signal.enabled.channels").contains(&"source"));
         let metrics = Arc::<Metrics>::default();
         Ok(Self {
@@ -139,8 +135,8 @@ impl Settings {
             state: Arc::new(TaskState::new(metrics.clone())),
             metrics,
             definitions: Definitions::default(),
-            repairs: config.flag(REPAIR.name),
-            topics: config.flag(UNIQUE_TOPICS.name).then(Mutex::default),
+            repairs,
+            topics: repairs.then(Mutex::default),
             format,
             exactly_once,
             partition: json!({ "server": prefix }),
@@ -158,7 +154,8 @@ impl Settings {
             selection: Selection::new(&config, namespace)?,
             copied_tables: list(&config, "snapshot.include.collection.list")?,
             signal_table: signal_table.map(|name| name.replace(['"', '`'], "")),
-            masks,
+            hidden: Hidden::new(&config)?,
+            destinations: None,
             keys: keys(&config)?,
             config,
         })
@@ -183,7 +180,7 @@ impl Settings {
     }
 
     pub(crate) fn captures_column(&self, table: &TableName, column: &str) -> bool {
-        self.selection.has_column(table, column) || self.is_signal_table(table)
+        self.selection.has_column(table, column) && !self.hidden.is_excluded(table, column) || self.is_signal_table(table)
     }
 
     pub(crate) fn is_signal_table(&self, name: &TableName) -> bool {
@@ -198,9 +195,9 @@ impl Settings {
     }
 
     /// Returns the tables whose records have shared a topic.
-    pub(super) fn restore_topics(&self, stored: StoredTopics, copies: Option<&StoredCopies>) -> Vec<TableName> {
+    pub(super) fn restore_topics<'a>(&self, stored: StoredTopics, copied: impl Iterator<Item = &'a TableName>) -> Vec<TableName> {
         let Some(mut topics) = self.topics() else { return Vec::new() };
-        let (restored, mixed) = Topics::restore(stored, copies.into_iter().flat_map(StoredCopies::tables), |parts| self.topic(parts));
+        let (restored, mixed) = Topics::restore(stored, copied, |parts| self.topic(parts));
         *topics = restored;
         mixed
     }
@@ -228,13 +225,14 @@ impl Settings {
         self.binary_text.into_iter().fold(bytes.into(), |value, text| text.apply(value))
     }
 
+    /// Whether `message.key.columns` has an entry for `table`, with or without columns.
+    pub(crate) fn has_chosen_key(&self, table: &TableName) -> bool {
+        self.keys.iter().any(|(tables, _)| tables.is_match(&table.to_string()))
+    }
+
     /// The patterns of the columns that `message.key.columns` gives `table`, in key order.
     pub(crate) fn key_patterns(&self, table: &TableName) -> Vec<&Regex> {
         self.keys.iter().filter(|(tables, _)| tables.is_match(&table.to_string())).flat_map(|(_, columns)| columns).collect()
-    }
-
-    pub(super) fn mask(&self, table: &TableName, column: &str) -> Option<&Mask> {
-        self.masks.iter().find(|(columns, _)| columns.is_match(&format!("{table}.{column}"))).map(|(_, mask)| mask)
     }
 }
 
@@ -256,7 +254,14 @@ pub(super) fn list(config: &Config, option: &str) -> Result<Option<Regex>> {
 fn keys(config: &Config) -> Result<Vec<(Regex, Vec<Regex>)>> {
     let parse = |entry: &str| {
         let (tables, columns) = entry.rsplit_once(':')?;
-        Some((whole_name(tables.trim()).ok()?, columns.split(',').map(|column| whole_name(column.trim()).ok()).collect::<Option<_>>()?))
+        Some((
+            whole_name(tables.trim()).ok()?,
+            columns
+                .split(',')
+                .filter(|column| !column.trim().is_empty())
+                .map(|column| whole_name(column.trim()).ok())
+                .collect::<Option<_>>()?,
+        ))
     };
     let entries = config.get("message.key.columns").unwrap_or_default().split(';').filter(|entry| !entry.trim().is_empty());
     let expected = "entries such as schema.table:column,column with regular expressions, separated by `;`";

@@ -14,8 +14,8 @@ use super::table::TableName;
 const MAX_PENDING_SIGNALS: usize = 64;
 const MAX_SIGNAL_BYTES: usize = 8192;
 const MAX_AGENDA_BYTES: usize = 512 << 10;
-const UNORDERED: &str = "truncate needs topic.creation.default.partitions=1, as with faithful.copy; instead wait until the sinks have \
-    caught up, empty the copies, and send the signal without truncate";
+const NO_TRUNCATION: &str =
+    "a signal cannot truncate; with faithful.copy, set repair.request; otherwise empty the copies and leave truncate out";
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Signal {
@@ -134,9 +134,9 @@ impl Agenda {
         self.check_size().inspect_err(|_| drop(self.pending.pop_back()))
     }
 
-    /// `captured` are the tables that can be copied. `has_order` says whether each has a topic of one partition. After an error, nothing
+    /// `captured` are the tables that can be copied. After an error, nothing
     /// has changed.
-    pub(super) fn apply(&mut self, signal: &Signal, captured: &[TableName], has_order: bool) -> Result<()> {
+    pub(super) fn apply(&mut self, signal: &Signal, captured: &[TableName]) -> Result<()> {
         let data: Json = match signal.data.trim() {
             "" => Json::Null,
             text => serde_json::from_str(text).map_err(|error| Error::data(format_args!("its data is not JSON: {error}")))?,
@@ -144,7 +144,7 @@ impl Agenda {
         match signal.kind.as_str() {
             "execute-snapshot" => {
                 let count = self.requests.len();
-                self.requests.extend(requests(&data, captured, has_order)?);
+                self.requests.extend(requests(&data, captured)?);
                 self.check_size().inspect_err(|_| self.requests.truncate(count))?;
             }
             "stop-snapshot" => {
@@ -172,11 +172,9 @@ impl Agenda {
     }
 }
 
-fn requests(data: &Json, captured: &[TableName], has_order: bool) -> Result<Vec<Request>> {
-    let truncates = Option::<bool>::deserialize(&data["truncate"]).map_err(|_| Error::data("truncate must be true or false"))?;
-    let truncates = truncates.unwrap_or(false);
-    if truncates && !has_order {
-        return Err(Error::data(UNORDERED));
+fn requests(data: &Json, captured: &[TableName]) -> Result<Vec<Request>> {
+    if !matches!(data["truncate"], Json::Null | Json::Bool(false)) {
+        return Err(Error::data(NO_TRUNCATION));
     }
     let mut filters = Vec::new();
     let conditions = Option::<Vec<Json>>::deserialize(&data["additional-conditions"]).map_err(Error::data)?;
@@ -191,10 +189,7 @@ fn requests(data: &Json, captured: &[TableName], has_order: bool) -> Result<Vec<
         for table in tables.filter(|table| requests.iter().all(|request| request.table != **table)).collect::<Vec<_>>() {
             let own = filters.iter().find(|(pattern, _)| pattern.is_match(&table.to_string())).map(|(_, filter)| filter.as_str());
             let filter = own.or(data["additional-condition"].as_str()).filter(|filter| !filter.trim().is_empty());
-            if truncates && filter.is_some() {
-                return Err(Error::data(format_args!("truncate would remove the rows that the filter of {table} leaves out")));
-            }
-            requests.push(Request { filter: filter.map(str::to_owned), truncates, ..Request::new(table.clone()) });
+            requests.push(Request { filter: filter.map(str::to_owned), ..Request::new(table.clone()) });
         }
     }
     if requests.is_empty() { Err(Error::data("it has no data-collections")) } else { Ok(requests) }

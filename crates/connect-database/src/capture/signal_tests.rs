@@ -80,12 +80,10 @@ async fn changes_supersede_the_rows_of_a_chunk_and_a_restart_continues_after_it(
 
 #[tokio::test]
 async fn a_truncation_follows_the_changes_of_the_first_window_and_is_sent_once_across_restarts() {
-    let settings = settings(&[("signal.data.collection", "shop.signals"), ("topic.creation.default.partitions", "1")], true);
-    let signals: Table = table_with(&settings, "signals", &["id", "type", "data"].map(|name| (name, Mapping::String, name == "id")));
+    let settings = settings(&[], true);
     let (mut output, mut batches) = start(&settings, None);
-    let signal = ["1", "execute-snapshot", r#"{"data-collections": ["shop.orders"], "truncate": true}"#].map(Value::from);
-    output.change(&signals, Change::Insert(signal.into()), origin()).unwrap();
-    step(&mut output, 1).await;
+    output.request(Request { truncates: true, ..Request::new(orders().name) });
+    output.commit().await.unwrap();
     let mut sent = drain(&mut batches);
     assert!(sent.last().unwrap().offsets.get(&settings.partition).unwrap()["signals"].as_str().unwrap().contains(r#""truncates":true"#));
     let (mut output, mut batches) = start(&settings, sent.last());
@@ -97,19 +95,14 @@ async fn a_truncation_follows_the_changes_of_the_first_window_and_is_sent_once_a
     let (mut output, mut batches) = start(&settings, sent.last());
     step(&mut output, 4).await;
     let records: Vec<_> = sent.into_iter().chain(drain(&mut batches)).flat_map(|batch| batch.records).collect();
-    assert_eq!(summary(records), "s:c1 o:u1 o:t o:r1 o:r2 o:r3 o:r4 o:r5 o:r6 o:r7 o:r8");
+    assert_eq!(summary(records), "o:u1 o:t o:r1 o:r2 o:r3 o:r4 o:r5 o:r6 o:r7 o:r8");
 }
 
 #[test]
-fn a_truncation_that_could_lose_rows_is_rejected() {
-    let rejection = |more: &str, has_order| {
-        let data = format!(r#"{{"data-collections": [".*"], {more}}}"#);
-        let signal = Signal { id: "1".into(), kind: "execute-snapshot".into(), data };
-        Agenda::default().apply(&signal, &[orders().name], has_order).unwrap_err().to_string()
-    };
-    assert!(rejection(r#""truncate": true"#, false).contains("needs topic.creation.default.partitions=1"));
-    assert!(rejection(r#""truncate": true, "additional-condition": "id > 1""#, true).contains("the filter of shop.orders"));
-    assert!(rejection(r#""truncate": "yes""#, true).contains("must be true or false"));
+fn a_signal_cannot_truncate() {
+    let signal =
+        Signal { id: "1".into(), kind: "execute-snapshot".into(), data: r#"{"data-collections": [".*"], "truncate": true}"#.into() };
+    assert!(Agenda::default().apply(&signal, &[orders().name]).unwrap_err().to_string().contains("set repair.request"));
 }
 
 #[tokio::test]
@@ -135,8 +128,8 @@ fn signals_cannot_grow_the_offset_beyond_a_record() {
     let signal = |data: Json| Signal { id: "1".into(), kind: "execute-snapshot".into(), data: data.to_string() };
     let filtered = signal(serde_json::json!({ "data-collections": [".*"], "additional-condition": "x".repeat(8000) }));
     let (mut agenda, tables) = (Agenda::default(), Vec::from_iter((0..200).map(|number| TableName::new("shop", format!("t{number}")))));
-    agenda.apply(&filtered, &tables[..2], false).unwrap();
-    assert!(agenda.apply(&filtered, &tables, false).is_err() && agenda.requests.len() == 2);
+    agenda.apply(&filtered, &tables[..2]).unwrap();
+    assert!(agenda.apply(&filtered, &tables).is_err() && agenda.requests.len() == 2);
     let accepted = (0..64).filter(|_| agenda.receive(signal("\"".repeat(4000).into())).is_ok()).count();
     assert!((1..64).contains(&accepted) && agenda.pending.len() == accepted);
     let offset = Offset { agenda, ..Offset::new(Counter { next: 0 }, Format::Debezium, None) };

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use milena_connect_api::support::{EarlierValue, TableDefinition};
-use milena_connect_api::{Data, Error, ErrorKind, Field, Result, Schema, Struct, Type, Value};
+use milena_connect_api::support::{EarlierValue, TableDefinition, is_near_miss, unlogged_header};
+use milena_connect_api::{Data, Error, ErrorKind, Field, Header, Result, Schema, Struct, Type, Value};
 use serde::{Deserialize, Serialize};
 
 use super::Position;
@@ -44,7 +44,7 @@ pub(crate) struct Column {
     pub(crate) length: Option<usize>,
     /// Whether its schema is to say that it is PostgreSQL's `jsonb`, or an array of that.
     pub(crate) is_jsonb: bool,
-    /// Whether `time.offsets.kept` or `decimal.scales.kept` applies to it. Its values then have another form under the same schema.
+    /// Whether it keeps a time's offset or a decimal's scale. Its values then have another form than Debezium's under the same schema.
     pub(crate) keeps_form: bool,
     in_record_key: bool,
 }
@@ -61,6 +61,8 @@ pub(crate) struct Table {
     pub(super) outline: Outline,
     /// Whether it is an outbox whose key does not order its events.
     pub(super) is_unordered_outbox: bool,
+    /// For an old row that has only the columns which identify it.
+    pub(super) unlogged: Option<Header>,
     /// The schema of the record key, and the indexes of its columns.
     key: Option<(Schema, Vec<usize>)>,
     declared: Shape,
@@ -141,10 +143,13 @@ impl Table {
         if topic.len() > MAX_TOPIC_BYTES {
             return Err(Error::config(format_args!("the topic name for {name} exceeds {MAX_TOPIC_BYTES} bytes; shorten topic.prefix")));
         }
-        let key = record_key(settings, &name, &columns, key);
+        let key = record_key(settings, &name, &columns, key)?;
         key.iter().for_each(|index| columns[*index].in_record_key = true);
         // The definition of a copy is that of its rows.
         key.iter().for_each(|index| columns[*index].in_value |= settings.repairs);
+        if !settings.is_signal_table(&name) {
+            columns.iter().try_for_each(|column| settings.hidden.check(&name, column, settings.has_chosen_key(&name)))?;
+        }
         let rewrites: Vec<_> = columns.iter().map(|column| Rewrite::new(settings, &name, column)).collect();
         let (field_name, schema_name) = (
             |index: usize| settings.field_names.field(&columns[index].name),
@@ -153,7 +158,7 @@ impl Table {
         let source = SourceBlock::new::<P>(settings).schema;
         // Without the option, the schemas are exactly Debezium's.
         let earlier = |field: &Field| {
-            let index = (0..columns.len()).find(|index| settings.is_faithful() && field_name(*index) == field.name)?;
+            let index = (0..columns.len()).find(|index| settings.repairs && field_name(*index) == field.name)?;
             Some(rewrites[index].earlier(columns[index].earlier.clone()?))
         };
         let is_defined = settings.repairs && !settings.is_signal_table(&name);
@@ -164,7 +169,7 @@ impl Table {
                 let schema = schema.optional_if(is_lenient);
                 (
                     field_name(index),
-                    settings.mask(&name, &column.name).map_or(schema.clone(), |mask| mask.annotate(schema, &column.mapping)),
+                    settings.hidden.mask(&name, &column.name).map_or(schema.clone(), |mask| mask.annotate(schema, &column.mapping)),
                 )
             });
             let mut row = EarlierValue::state_in(Schema::structure(fields), earlier);
@@ -175,7 +180,10 @@ impl Table {
             Shape::new(row.with_name(schema_name("Value")), &source, schema_name("Envelope"))
         };
         let key_schema = Schema::structure(key.iter().map(|index| (field_name(*index), rewrites[*index].schema(&columns[*index], false))));
+        let unlogged =
+            Vec::from_iter((0..columns.len()).filter(|index| columns[*index].in_value && !columns[*index].in_key).map(field_name));
         let table = Self {
+            unlogged: unlogged_header(&unlogged),
             declared: shape(false),
             lenient: shape(true),
             key: (!key.is_empty()).then(|| (key_schema.with_name(schema_name("Key")), key)),
@@ -308,12 +316,7 @@ impl Shape {
 
 impl Rewrite {
     fn new(settings: &Settings, table: &TableName, column: &Column) -> Self {
-        let mask = settings.mask(table, &column.name).filter(|_| column.is_used());
-        // Debezium masks neither keys nor columns of other types than text.
-        if mask.is_some_and(|mask| column.in_record_key || !mask.changes(&column.mapping)) {
-            let reason = if column.in_record_key { "the record key has it unmasked" } else { "it is not text" };
-            tracing::warn!(table = ?table.to_string(), column = ?column.name, reason, "column_not_masked");
-        }
+        let mask = settings.hidden.mask(table, &column.name).filter(|_| column.is_used());
         let is_binary = column.mapping == Mapping::Bytes || column.mapping == Mapping::Array(Box::new(Mapping::Bytes));
         Self { mask: mask.filter(|mask| mask.changes(&column.mapping)).cloned(), text: settings.binary_text.filter(|_| is_binary) }
     }
@@ -350,14 +353,22 @@ pub(super) fn is_topic_character(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._-".contains(character)
 }
 
-fn record_key(settings: &Settings, name: &TableName, columns: &[Column], of_debezium: Vec<usize>) -> Vec<usize> {
+fn record_key(settings: &Settings, name: &TableName, columns: &[Column], of_debezium: Vec<usize>) -> Result<Vec<usize>> {
+    let patterns = settings.key_patterns(name);
+    if patterns.is_empty() && settings.has_chosen_key(name) {
+        return Ok(Vec::new());
+    }
     let mut chosen = Vec::new();
-    for pattern in settings.key_patterns(name) {
+    for pattern in patterns {
         let matching: Vec<_> = (0..columns.len()).filter(|index| pattern.is_match(&columns[*index].name)).collect();
         if matching.is_empty() && !columns.is_empty() {
+            let entry = pattern.as_str().trim_start_matches("^(?:").trim_end_matches(")$");
+            if let Some(Column { name: real, .. }) = columns.iter().find(|column| is_near_miss(entry, &column.name)) {
+                return Err(Error::config(format_args!("{name} has no column {entry}, but has {real}; correct message.key.columns")));
+            }
             tracing::warn!(table = ?name.to_string(), pattern = ?pattern.as_str(), "key_column_not_found");
         }
         chosen.extend(matching.into_iter().filter(|index| !chosen.contains(index)).collect::<Vec<_>>());
     }
-    if chosen.is_empty() { of_debezium } else { chosen }
+    Ok(if chosen.is_empty() { of_debezium } else { chosen })
 }

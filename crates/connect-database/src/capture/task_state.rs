@@ -48,7 +48,7 @@ impl SourceMetrics for TaskState {
         let mut samples = self.metrics.samples();
         let value = self.outdated_tables().len() as u64;
         samples.push(SourceSample { name: "capture_tables_outdated", help: "Tables that the task's status names as out of date.", value });
-        let help = "With repair.enabled, the tables that have a copy. It is absent while capture checks them.";
+        let help = "With faithful.copy, the tables that have a copy. It is absent while capture checks them.";
         samples.extend(self.copies().count().map(|count| SourceSample { name: "capture_tables", help, value: count as u64 }));
         samples
     }

@@ -243,12 +243,12 @@ fn a_null_in_a_required_field_stays_null_and_a_key_is_never_invented() {
         column
     };
     let table = Table::new::<Counter>(&settings, name.clone(), ["id", "note", "later"].map(column).into()).unwrap();
-    let changes =
-        vec![Change::Insert(vec!["1".into(), "a".into(), Value::Null]), Change::Delete(vec!["1".into(), Value::Null, Value::Null])];
-    let [insert, delete] = &records(&table, changes)[..] else { panic!("a delete without its key has no tombstone") };
+    let [insert] = &records(&table, vec![Change::Insert(vec!["1".into(), "a".into(), Value::Null])])[..] else { panic!("one record") };
     let later = &insert.value.schema.as_ref().unwrap().fields()[1].schema.fields()[2].schema;
     assert!(later.is_optional() && later.default_value().is_none());
-    assert_eq!([&insert.key.value, &delete.key.value].map(Value::to_string), ["Struct{note=a}", "null"]);
+    assert_eq!(insert.key.value.to_string(), "Struct{note=a}");
+    let refused = output(settings, None).0.change(&table, Change::Delete(vec!["1".into(), Value::Null, Value::Null]), origin());
+    assert!(refused.unwrap_err().to_string().contains("the log lacks the record key"));
 }
 
 #[tokio::test]
@@ -317,7 +317,7 @@ impl Database for Purged {
     }
 
     async fn columns(&mut self) -> Result<super::selection::TableColumns> {
-        unreachable!("it resumes from no offset")
+        Ok(super::selection::TableColumns::new())
     }
 
     async fn first_position(&mut self) -> Result<Counter> {

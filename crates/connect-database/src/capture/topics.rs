@@ -1,4 +1,4 @@
-//! With `topic.names.unique`, gives each table a topic that differs from every other table's in more than case.
+//! With `faithful.copy`, gives each table a topic that differs from every other table's in more than case.
 //!
 //! A table keeps the topic that it has had before the option was set, so the offset has the topics that do not follow from their names.
 

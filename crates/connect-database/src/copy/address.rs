@@ -78,8 +78,6 @@ impl Address {
             ("database.user", &endpoint.user),
             ("database.password", &endpoint.password),
             ("faithful.copy", "true"),
-            ("repair.enabled", "true"),
-            ("topic.names.unique", "true"),
             ("extended.headers.enabled", "false"),
         ]);
         let [postgres_tls, mysql_tls] = match endpoint.tls {
@@ -101,7 +99,6 @@ impl Address {
                 ("slot.name", name),
                 ("publication.name", name),
                 ("publication.autocreate.mode", "filtered"),
-                ("time.offsets.kept", "true"),
                 ("message.prefix.exclude.list", ".*"),
             ]),
             Dialect::MySql => properties(&[

@@ -17,8 +17,8 @@ use crate::capture::table::TableName;
 
 const NO_SUCH_TABLE: u16 = 1146;
 const RISK: &str = "the server does not log the rows that a foreign key deletes or updates, so a copy keeps them as they were";
-const REMEDY: &str = "change these rows with statements of their own before their parent's, or after a cascade, copy the table again \
-    with a signal that sets truncate";
+const REMEDY: &str = "change these rows with statements of their own before their parent's, or after a cascade, empty its copies \
+    and copy the table again with a signal";
 
 #[derive(Clone, Default)]
 pub(super) struct Cascades {
@@ -30,19 +30,16 @@ pub(super) struct Cascades {
     first_read_at: BinlogPosition,
     last_read_at: BinlogPosition,
     has_former_keys: bool,
-    /// Whether a cascade has its tables repaired.
-    pub(super) is_followed: bool,
 }
 
 impl Cascades {
     pub(super) async fn read(server: &MySql, connection: &mut Conn) -> Result<Self> {
-        let is_followed = server.settings.repairs;
-        let mut cascades = Self { is_followed, ..Self::default() };
+        let mut cascades = Self::default();
         let tables = catalog::captured_tables(server, connection).await?.into_keys().collect();
         cascades.load(server, connection, tables).await?;
         cascades.first_read_at = cascades.last_read_at.clone();
         let mut copies = server.settings.copies();
-        if is_followed && !std::mem::replace(&mut copies.has_followed_cascades, true) {
+        if server.settings.repairs && !std::mem::replace(&mut copies.has_followed_cascades, true) {
             let children = Vec::from_iter(cascades.keys.iter().map(|key| &key.child).filter(|table| copies.has_copy(table)));
             for table in children {
                 copies.on_missed_change(table, "its foreign key may have cascaded before capture followed it");
@@ -62,7 +59,7 @@ impl Cascades {
 
     /// A key that was dropped before the first reading may have cascaded since the offset.
     pub(super) fn on_dropped_constraint(&self, server: &MySql, table: &TableName, position: &BinlogPosition) {
-        if self.is_followed && !server.logs_cascades && !position.has_reached(&self.first_read_at) {
+        if server.settings.repairs && !server.logs_cascades && !position.has_reached(&self.first_read_at) {
             let tables = descendants(&self.keys, table).into_iter().chain([table.clone()]);
             mark_stale(server, tables, &format!("a foreign key of {table} may have cascaded before it was dropped"));
         }
@@ -96,11 +93,11 @@ impl Cascades {
             let keys = read_keys(server, connection, &table).await?;
             let own = keys.as_deref().unwrap_or_default();
             let had_keys = self.definitions.get(&table).is_some_and(|former| former.iter().flatten().next().is_some());
-            if !own.is_empty() && !had_keys && !self.is_followed {
+            if !own.is_empty() && !had_keys && !server.settings.repairs {
                 tracing::warn!(table = ?table.to_string(), risk = RISK, remedy = REMEDY, "table_cascades_not_logged");
             }
             let parents = own.iter().map(|key| &key.parent).filter(|parent| !self.definitions.contains_key(parent));
-            tables.extend(parents.filter(|_| self.is_followed).cloned());
+            tables.extend(parents.cloned());
             self.keys.extend(Vec::from_iter(own.iter().filter(|key| !self.keys.contains(key)).cloned()));
             self.has_former_keys |= had_keys;
             self.definitions.insert(table, keys);
@@ -112,20 +109,11 @@ impl Cascades {
 
     fn uncovered(&self, server: &MySql) -> BTreeMap<TableName, Uncovered> {
         let mut uncovered = BTreeMap::new();
-        for (table, keys) in self.definitions.iter().filter(|_| server.settings.is_faithful()) {
-            match keys {
-                Some(keys) if !keys.is_empty() && !self.is_followed => {
-                    uncovered.insert(table.clone(), Uncovered { cause: RISK.to_owned(), remedy: "set repair.enabled=true".to_owned() });
-                }
-                None if self.is_followed => {
-                    let cause = format!("changes cascade to it from {table}, whose own foreign keys the user may not read");
-                    let unknown =
-                        Uncovered { cause, remedy: format!("grant SELECT on {table}, restart, and have this table copied again") };
-                    let children = descendants(&self.keys, table).into_iter().filter(|child| server.captures(child));
-                    uncovered.extend(children.map(|child| (child, unknown.clone())));
-                }
-                Some(_) | None => {}
-            }
+        for (table, _) in self.definitions.iter().filter(|(_, keys)| keys.is_none() && server.settings.repairs) {
+            let cause = format!("changes cascade to it from {table}, whose own foreign keys the user may not read");
+            let unknown = Uncovered { cause, remedy: format!("grant SELECT on {table}, restart, and have this table copied again") };
+            let children = descendants(&self.keys, table).into_iter().filter(|child| server.captures(child));
+            uncovered.extend(children.map(|child| (child, unknown.clone())));
         }
         uncovered
     }

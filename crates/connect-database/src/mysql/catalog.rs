@@ -12,7 +12,7 @@ use mysql_async::{Conn, Value as Sql};
 use super::charset::Charset;
 use super::client::{LOCK_WAIT_TIMEOUT, error, quote};
 use super::defaults;
-use super::values::{Calendar, SqlType, convert_cell};
+use super::values::{SqlType, convert_cell};
 use super::{BinlogPosition, MySql};
 use crate::capture::output::{Origin, Unreadable};
 use crate::capture::signal::Ordering;
@@ -62,7 +62,6 @@ pub(super) struct Described {
     pub(super) definitions: Vec<Definition>,
     /// The indexes of the key's columns, in the order of its index.
     pub(super) key: Vec<usize>,
-    calendar: Calendar,
 }
 
 pub(super) async fn captured_tables(server: &MySql, connection: &mut Conn) -> Result<BTreeMap<TableName, Storage>> {
@@ -134,7 +133,7 @@ impl Definition {
     pub(super) fn complete(&self, server: &MySql, column: &mut Column) {
         if self.sql_type.mapping(server.settings.modes).as_ref() == Ok(&column.mapping) {
             column.length = self.length;
-            column.default = self.default.as_ref().and_then(|declared| declared.value(&self.sql_type, column, server.calendar));
+            column.default = self.default.as_ref().and_then(|declared| declared.value(&self.sql_type, column));
         }
         // The server does not keep the default with which a column was added. The stream reports a change of it.
         column.earlier = match (&self.default, &column.default) {
@@ -187,7 +186,7 @@ impl Described {
         let mut orders = indexes.chunk_by(|a, b| a.0 == b.0).filter_map(|index| index.iter().map(place).collect::<Option<Vec<_>>>());
         let key = orders.find(|order| order.len() == marked.len()).unwrap_or_else(|| marked.clone());
         let table = Table::with_key::<BinlogPosition>(&server.settings, name, columns, key.clone())?;
-        Ok(Self { table, definitions, key, calendar: server.calendar })
+        Ok(Self { table, definitions, key })
     }
 
     pub(super) fn ordering(&self) -> Ordering {
@@ -204,7 +203,7 @@ impl Described {
     pub(super) fn row(&self, values: Vec<Sql>) -> Result<Row, Unreadable> {
         let key: Vec<Sql> = self.key.iter().map(|index| values[*index].clone()).collect();
         let row = self.table.columns.iter().zip(&self.definitions).zip(values).map(|((column, definition), value)| {
-            let value = definition.decode(value).and_then(|value| convert_cell(&self.table, column, self.calendar, value));
+            let value = definition.decode(value).and_then(|value| convert_cell(&self.table, column, value));
             value.or_else(|error| self.table.salvage(column, error))
         });
         row.collect::<Result<_>>().map_err(|error| Unreadable { id: self.row_id(&key), error })

@@ -4,7 +4,7 @@ use milena_connect_api::Value;
 use mysql_async::Value as Sql;
 
 use super::charset::Charset;
-use super::values::{Calendar, SqlType, convert};
+use super::values::{SqlType, convert};
 use crate::capture::mapping::Mapping;
 use crate::capture::table::Column;
 pub(super) use crate::quoting::mysql_literals as literals;
@@ -33,7 +33,7 @@ impl Declared {
         }
     }
 
-    pub(super) fn value(&self, sql_type: &SqlType, column: &Column, calendar: Calendar) -> Option<Value> {
+    pub(super) fn value(&self, sql_type: &SqlType, column: &Column) -> Option<Value> {
         let text = match (self, sql_type) {
             (Self::CurrentTimestamp, SqlType::Timestamp { .. }) if !column.required => return None,
             (Self::CurrentTimestamp, _) => return Some(column.mapping.zero()),
@@ -60,7 +60,7 @@ impl Declared {
             SqlType::Uuid if column.mapping != Mapping::Bytes => return Some(text.as_str().into()),
             _ => text.into(),
         };
-        convert(column, calendar, value).ok().filter(|value| *value != Value::Null)
+        convert(column, value).ok().filter(|value| *value != Value::Null)
     }
 }
 

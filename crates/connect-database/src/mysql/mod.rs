@@ -47,7 +47,6 @@ use self::client::error;
 use self::dump::Dump;
 use self::position::BinlogPosition;
 use self::snapshot::Snapshot;
-use self::values::Calendar;
 use super::capture::output::{Output, Queries};
 use super::capture::selection::TableColumns;
 use super::capture::settings::Settings;
@@ -77,7 +76,6 @@ pub(super) struct MySql {
     has_gtids: bool,
     orders_commits: bool,
     includes_query: bool,
-    calendar: Calendar,
     charsets: Arc<Charsets>,
     /// `lower_case_table_names=1`.
     folds_names: bool,
@@ -126,7 +124,6 @@ impl Database for MySql {
             logs_cascades: variables.get("innodb_native_foreign_keys").is_some_and(|value| value == "OFF"),
             uuid: variables.remove("server_uuid"),
             includes_query,
-            calendar: Calendar::new(&settings),
             charsets: Arc::new(Charsets::load(&mut connection).await?),
             settings,
             endpoint,

@@ -22,7 +22,6 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("include.schema.changes", Kind::Boolean, "true", "Whether DDL goes to the topic named by topic.prefix."),
     Key::with_default("include.query", Kind::Boolean, "false", "Whether source.query has the statement, if MySQL logs it."),
     Key::with_default("time.precision.mode", TIME_MODES, "adaptive_time_microseconds", "The types of dates, times and timestamps."),
-    Key::with_default("enable.time.adjuster", Kind::Boolean, "true", "Whether the years 1 to 99 stand for 1970 to 2069."),
     Key::with_default("bigint.unsigned.handling.mode", Kind::Choice(&["long", "precise"]), "long", "The type of BIGINT UNSIGNED."),
     Key::with_default("uuid.handling.mode", Kind::Choice(&["auto", "string", "bytes"]), "auto", "The type of MariaDB's UUID."),
     Key::with_default("outbox.backlog.order", Kind::Choice(&["written", "key"]), "written", "key allows an outbox snapshot in any order."),
@@ -40,6 +39,7 @@ const TLS: &str = "use database.ssl.mode";
 const ALL_SOURCES: &str = "transactions are captured from every server; filter by source.gtid in the consumer";
 
 pub(super) const FOREIGN: &[ForeignOption] = &[
+    ForeignOption::harmless("enable.time.adjuster", "the server has already expanded two-digit years, so a year is sent as it is"),
     ForeignOption::harmless("binlog.buffer.size", "changes that were rolled back are never sent"),
     ForeignOption::harmless("binlog.net.*", SILENCE),
     ForeignOption::harmless("connect.keep.alive*", SILENCE),

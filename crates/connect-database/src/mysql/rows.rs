@@ -19,7 +19,7 @@ use mysql_common::io::ParseBuf;
 use super::catalog::{self, Definition};
 use super::charset::Charset;
 use super::compressed::{PlainMap, decompress};
-use super::values::{Calendar, SqlType, convert_cell};
+use super::values::{SqlType, convert_cell};
 use super::{BinlogPosition, MySql, privileges};
 use crate::capture::table::{Column, Row, Table, TableName};
 
@@ -29,7 +29,6 @@ pub(super) struct Layout {
     /// Whether an insert or update has been sent with it. A copy takes no column from a delete.
     pub(super) has_sent_row: AtomicBool,
     encodings: Vec<Encoding>,
-    calendar: Calendar,
 }
 
 #[derive(Debug)]
@@ -116,7 +115,7 @@ impl Layout {
             encodings.push(encoding);
         }
         let table = Table::with_key::<BinlogPosition>(&server.settings, name, columns, key)?;
-        Ok(Self { table, has_sent_row: AtomicBool::new(false), encodings, calendar: server.calendar })
+        Ok(Self { table, has_sent_row: AtomicBool::new(false), encodings })
     }
 
     /// Reads one image that has all columns. After the inner error, which is about a value, the next image can still be read.
@@ -126,9 +125,9 @@ impl Layout {
         for (index, (column, encoding)) in self.table.columns.iter().zip(&self.encodings).enumerate() {
             let is_null = (nulls[index / 8] >> (index % 8)) & 1 == 1;
             let logged = (!is_null).then(|| encoding.read(data)).transpose().map_err(|error| self.table.blame(column, malformed(error)))?;
-            let value = logged.filter(|_| column.is_used()).map_or(Ok(Value::Null), |value| {
-                encoding.as_queried(value).and_then(|value| convert_cell(&self.table, column, self.calendar, value))
-            });
+            let value = logged
+                .filter(|_| column.is_used())
+                .map_or(Ok(Value::Null), |value| encoding.as_queried(value).and_then(|value| convert_cell(&self.table, column, value)));
             match value.or_else(|error| self.table.salvage(column, error)) {
                 Ok(value) => row.push(value),
                 Err(error) => failure = failure.or(Some(error)),
@@ -290,7 +289,7 @@ mod tests {
         let encoding = Encoding::new(wire_type, metadata, false, charset, vec![b"a".to_vec(), b"b".to_vec(), b"c".to_vec()])?;
         let (mut data, mapping) = (ParseBuf(bytes), encoding.sql_type.mapping(Modes::default())?);
         let queried = encoding.as_queried(encoding.read(&mut data).map_err(malformed)?)?;
-        let value = convert(&table("t", &[("c", mapping.clone(), false)]).columns[0], Calendar::default(), queried)?;
+        let value = convert(&table("t", &[("c", mapping.clone(), false)]).columns[0], queried)?;
         assert!(data.is_empty(), "{wire_type:?} left bytes unread");
         value.check(&mapping.schema().optional()).map(|()| value.to_string())
     }

@@ -6,7 +6,7 @@ use mysql_async::{Conn, Row};
 
 use super::catalog::{self, Described, Storage, quote_table};
 use super::client::{error, quote};
-use super::values::{Calendar, SqlType};
+use super::values::SqlType;
 use super::{BinlogPosition, MySql, privileges, view};
 use crate::capture::mapping::SortOrder;
 use crate::capture::output::{Output, Unreadable};
@@ -58,7 +58,7 @@ impl Snapshot {
             if !output.begin_table(table, &origin).await? {
                 continue;
             }
-            let order = Order::new(server, &mut self.connection, described).await?;
+            let order = Order::new(&mut self.connection, described).await?;
             let query = select(described, &order, output.lower_bound(), !server.is_mariadb)?;
             // Only the binary protocol has the exact values of floating-point columns.
             let mut rows = self.connection.exec_iter(query, ()).await.map_err(error)?;
@@ -83,7 +83,7 @@ impl Snapshot {
 }
 
 impl Order {
-    async fn new(server: &MySql, connection: &mut Conn, described: &Described) -> Result<Self> {
+    async fn new(connection: &mut Conn, described: &Described) -> Result<Self> {
         let Described { table, definitions, key, .. } = described;
         let mut order = Self { expressions: Vec::new(), needs_sort: !key.is_sorted(), has_replaced_dates: false };
         let selected = definitions.iter().zip(described.expressions()?).zip(&table.columns).filter(|(_, column)| column.in_key);
@@ -101,7 +101,7 @@ impl Order {
             // An index has only a prefix of a blob.
             order.needs_sort |= is_replaced || sort_order == SortOrder::Utf8 || definition.data_type.ends_with("blob");
             order.expressions.push(match sort_order {
-                _ if is_replaced => replaced_date(&column, server.calendar),
+                _ if is_replaced => replaced_date(&column),
                 SortOrder::Native => column,
                 SortOrder::Utf8 => format!("CAST(CONVERT({} USING utf8mb4) AS BINARY)", quote(&definition.name)?),
             });
@@ -147,10 +147,6 @@ fn is_invalid(column: &str) -> String {
 }
 
 /// The date that `values::convert` makes of a key column.
-fn replaced_date(column: &str, calendar: Calendar) -> String {
-    let mut cases = format!("WHEN {} THEN '1970-01-01' WHEN YEAR({column}) = 0 THEN '1970-01-01'", is_invalid(column));
-    for (limit, century) in Calendar::CENTURIES.into_iter().filter(|_| calendar.adjusts_years) {
-        cases += &format!(" WHEN YEAR({column}) < {limit} THEN DATE_ADD({column}, INTERVAL {century} YEAR)");
-    }
-    format!("CAST(CASE {cases} ELSE {column} END AS DATETIME(6))")
+fn replaced_date(column: &str) -> String {
+    format!("CAST(CASE WHEN {} OR YEAR({column}) = 0 THEN '1970-01-01' ELSE {column} END AS DATETIME(6))", is_invalid(column))
 }

@@ -259,13 +259,9 @@ impl Reader<'_> {
                 let is_captured = self.captures(name);
                 if is_captured && matches!(statement, Statement::Truncate(_)) {
                     let table = self.truncated(name).await?;
-                    self.output.change(&table, Change::Truncate, self.origin(name, at, 0))?;
-                    if self.server.settings.skipped.contains('t') {
-                        let reason = "it was truncated, and skipped.operations leaves that out";
-                        self.server.settings.copies().report(name, reason, Remedy::CopyAgain);
-                    }
+                    self.output.source_truncation(&table, self.origin(name, at, 0)).await?;
                 }
-                if is_captured && self.server.settings.is_faithful() {
+                if is_captured && self.server.settings.repairs {
                     self.report_changed_defaults(name, &sql).await?;
                 }
                 if is_captured && self.server.settings.config.flag("include.schema.changes") {
@@ -385,7 +381,7 @@ impl Reader<'_> {
             None if rows.rows_data().is_empty() => false,
             None => return Err(Error::failed("its table map is missing; an offset must be at the start of a transaction")),
         };
-        if self.cascades.is_followed && rows.columns_before_image().is_some() && self.is_new() {
+        if rows.columns_before_image().is_some() && self.is_new() {
             Box::pin(self.follow_cascades(rows)).await?;
         }
         self.current.has_unchecked_rows |= is_captured && !self.current.start.is_tentative;

@@ -3,18 +3,16 @@
 //! The snapshot learns a type from `information_schema`, and the stream from a table map event. Both describe it as a `SqlType`
 //! and deliver values as a query would, so a row yields the same record either way.
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Error, Result, Value};
 use mysql_async::Value as Sql;
 
 use super::charset::Charset;
 use crate::capture::mapping::{self, MICROS_PER_DAY, Mapping, Modes, midnight, names};
-use crate::capture::settings::Settings;
 use crate::capture::table::{Column, Table};
 
-const REPLACED_DATE: Alteration = Alteration { change: "a date that does not exist was replaced", remedy: "correct the row" };
-const ADJUSTED_YEAR: Alteration =
-    Alteration { change: "a year below 100 was moved to 1970 or later", remedy: "set enable.time.adjuster=false" };
+const NO_DATE: Loss =
+    Loss { change: "the date does not exist, and would become null, or 1970 in a key", remedy: "correct the row and skip this change" };
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum SqlType {
@@ -53,34 +51,9 @@ pub(super) enum SqlType {
     Geometry,
 }
 
-/// What becomes of dates that do not exist, and of years before 100.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Calendar {
-    pub(super) adjusts_years: bool,
-}
-
-impl Calendar {
-    /// Below which year the adjustment adds how many years.
-    pub(super) const CENTURIES: [(u16, u16); 2] = [(70, 2000), (100, 1900)];
-
-    pub(super) fn new(settings: &Settings) -> Self {
-        Self { adjusts_years: settings.config.flag("enable.time.adjuster") }
-    }
-
-    /// `None` for a date that does not exist, such as `0000-00-00`.
-    fn midnight(self, year: u16, month: u8, day: u8) -> Option<i64> {
-        let century = Self::CENTURIES.into_iter().find(|(limit, _)| self.adjusts_years && year < *limit).map_or(0, |(_, century)| century);
-        midnight((year + century).into(), month.into(), day.into()).filter(|_| year != 0)
-    }
-
-    /// As in Debezium, a required field gets its default or the start of 1970. A key does not depend on the default, which can change.
-    fn replacement(self, column: &Column) -> Value {
-        match &column.default {
-            _ if column.in_key => column.mapping.zero(),
-            _ if !column.required => Value::Null,
-            default => default.clone().unwrap_or_else(|| column.mapping.zero()),
-        }
-    }
+/// `None` for a date that does not exist, such as `0000-00-00`.
+fn start_of(year: u16, month: u8, day: u8) -> Option<i64> {
+    midnight(year.into(), month.into(), day.into()).filter(|_| year != 0)
 }
 
 impl SqlType {
@@ -117,21 +90,20 @@ impl SqlType {
     }
 }
 
-/// As [`convert`], but it reports a value that its field changes.
-pub(super) fn convert_cell(table: &Table, column: &Column, calendar: Calendar, value: Sql) -> Result<Value> {
-    let alteration = match &value {
-        Sql::Date(year, month, day, ..) if calendar.midnight(*year, *month, *day).is_none() => Some(REPLACED_DATE),
-        Sql::Date(..100, ..) if calendar.adjusts_years => Some(ADJUSTED_YEAR),
-        Sql::Date(.., micros) | Sql::Time(.., micros) => column.mapping.alters_time((*micros).into()),
-        Sql::Bytes(digits) if column.mapping == Mapping::Float64 => column.mapping.alters_decimal(&String::from_utf8_lossy(digits)),
-        _ => None,
-    };
-    alteration.into_iter().for_each(|alteration| table.report(column, alteration));
-    convert(column, calendar, value)
+/// As [`convert`], but it fails for a value that its field would change. A date of only zeros means that there is none.
+pub(super) fn convert_cell(table: &Table, column: &Column, value: Sql) -> Result<Value> {
+    match &value {
+        Sql::Date(0, 0, 0, 0, 0, 0, 0) if !column.in_key && !column.is_in_record_key() => {}
+        Sql::Date(year, month, day, ..) if start_of(*year, *month, *day).is_none() => table.check(column, NO_DATE)?,
+        Sql::Date(.., micros) | Sql::Time(.., micros) => table.check_rounding(column, || column.mapping.rounds_time((*micros).into()))?,
+        Sql::Bytes(digits) => table.check_rounding(column, || column.mapping.rounds_decimal(&String::from_utf8_lossy(digits)))?,
+        _ => {}
+    }
+    convert(column, value)
 }
 
 /// Text is in UTF-8, and timestamps are in UTC.
-pub(super) fn convert(column: &Column, calendar: Calendar, value: Sql) -> Result<Value> {
+pub(super) fn convert(column: &Column, value: Sql) -> Result<Value> {
     let mapping = &column.mapping;
     let clock = |hours: u8, minutes: u8, seconds: u8, micros: u32| {
         ((i64::from(hours) * 60 + i64::from(minutes)) * 60 + i64::from(seconds)) * 1_000_000 + i64::from(micros)
@@ -146,9 +118,10 @@ pub(super) fn convert(column: &Column, calendar: Calendar, value: Sql) -> Result
         (Mapping::Float32, Sql::Float(number)) => Ok(Value::Float32(number)),
         (Mapping::Float64, Sql::Float(number)) => Ok(Value::Float64(number.into())),
         (Mapping::Float64, Sql::Double(number)) => Ok(Value::Float64(number)),
-        (_, Sql::Date(year, month, day, hours, minutes, seconds, micros)) => match calendar.midnight(year, month, day) {
+        (_, Sql::Date(year, month, day, hours, minutes, seconds, micros)) => match start_of(year, month, day) {
             Some(start) => mapping.temporal(start + clock(hours, minutes, seconds, micros)),
-            None => Ok(calendar.replacement(column)),
+            None if column.in_key || column.required && column.is_in_record_key() => Ok(mapping.zero()),
+            None => Ok(Value::Null),
         },
         (_, Sql::Time(is_negative, days, hours, minutes, seconds, micros)) => {
             let length = i64::from(days).saturating_mul(MICROS_PER_DAY).saturating_add(clock(hours, minutes, seconds, micros));

@@ -6,19 +6,20 @@ use milena_connect_api::support::stable_hash;
 use milena_connect_api::{Error, Json, Result, SourceBatch, SourceOffsets, Value};
 use tokio::sync::mpsc::Sender;
 
-use super::batch::Batcher;
+use super::batch::{self, Batcher};
 use super::cursor::{self, Cursor, Ordering};
 use super::options::{INCREMENTING, Mode, Settings, TIMESTAMP};
 use super::selection;
 use super::server::{Cell, Collected, Column, ColumnType, Definition, Doubt, Generator, Server};
 use crate::capture::table::TableName;
-use crate::zone::Zone;
 
 const SECOND: i64 = 1_000_000;
 /// Less than the difference between any two time zones.
 const MAX_LATENESS: i64 = 600 * SECOND;
 /// The member of an offset with a hash of the database, and of the table's identity or the query.
 const ORIGIN: &str = "origin";
+/// The member of an offset with [`Feed::highest_left`].
+const HIGHEST_LEFT: &str = "highest_left";
 
 const NULLABLE: Doubt = Doubt {
     reason: "a column of the cursor can be null, and such rows are never read",
@@ -28,17 +29,9 @@ const APPLICATION_COUNTER: Doubt = Doubt {
     reason: "the database does not assign the incrementing column, so a new row can have a lower value than an earlier one",
     remedy: "use an identity or AUTO_INCREMENT column, or change capture",
 };
-const UNORDERED_COUNTER: Doubt = Doubt {
-    reason: "the sequence of the incrementing column caches values, cycles or descends",
-    remedy: "alter the sequence to CACHE 1 NO CYCLE",
-};
 const APPLICATION_CLOCK: Doubt = Doubt {
     reason: "the database does not assign the timestamp column, so a row can have a time from before its transaction",
     remedy: "let a default or trigger assign it, or set timestamp.delay.interval.ms above the writers' delay and clock error",
-};
-const OTHER_ZONE: Doubt = Doubt {
-    reason: "the timestamp column has no time zone, and the server's differs from db.timezone",
-    remedy: "set db.timezone to the zone in which the column is written",
 };
 const LATE_ROW: Doubt = Doubt {
     reason: "a new row has a time long before the previous poll, so a row that commits late can be missed",
@@ -57,7 +50,8 @@ pub(super) struct Feed {
     cursor: Cursor,
     /// What follows `FROM`.
     from: String,
-    is_offset_ahead: bool,
+    /// The highest ID that the table had after it had lost the cursor's. A row between the two is new, and would never be read.
+    highest_left: Option<i64>,
     /// The time up to which the previous poll has read all rows.
     read_through: Option<i64>,
     has_late_rows: bool,
@@ -86,7 +80,7 @@ impl Feed {
             ordering,
             cursor: Cursor::default(),
             from,
-            is_offset_ahead: false,
+            highest_left: None,
             read_through: None,
             has_late_rows: false,
             origin: None,
@@ -111,17 +105,19 @@ impl Feed {
         self.ordering = self.choose_ordering(&columns, &definition)?;
         if let Some(offset) = self.partitions().iter().find_map(|partition| offsets.get(partition)) {
             self.cursor = self.ordering.resume(offset)?;
+            self.highest_left = offset[HIGHEST_LEFT].as_i64();
             self.origin = offset[ORIGIN].as_str().map(str::to_owned);
         }
         self.check_origin(server).await?;
-        let mut doubts = self.doubts(&definition)?;
         // The writers may have another zone than the server, so one that the user has chosen is not doubted.
-        let has_default_zone = self.ordering.zone == Zone::UTC;
-        if has_default_zone && self.ordering.timestamps.iter().any(|column| column.kind == ColumnType::Timestamp { has_zone: false }) {
-            let now = server.clock().await?;
-            doubts.extend((server.zone_offset().await? != self.ordering.zone.offset(now)).then_some(OTHER_ZONE));
+        let has_default_zone = self.settings.config.get("db.timezone").is_none();
+        let has_local_time = self.ordering.timestamps.iter().any(|column| column.kind == ColumnType::Timestamp { has_zone: false });
+        if has_default_zone && has_local_time && server.zone_offset().await? != 0 {
+            return Err(Error::config(
+                "the timestamp column has no time zone, and the server's is not UTC; set db.timezone to the zone in which the column is written",
+            ));
         }
-        Ok(doubts)
+        self.doubts(&definition)
     }
 
     /// Applies `timestamp.initial` if there is no offset, and returns the offset to store.
@@ -142,6 +138,9 @@ impl Feed {
     pub(super) fn offsets(&self, cursor: Cursor) -> Result<SourceOffsets> {
         let (mut offsets, mut offset) = (SourceOffsets::default(), self.ordering.offset(cursor)?);
         offset[ORIGIN] = self.origin.clone().into();
+        if let Some(highest) = self.highest_left.filter(|_| cursor == self.cursor) {
+            offset[HIGHEST_LEFT] = highest.into();
+        }
         offsets.set(self.partitions().swap_remove(0), offset);
         Ok(offsets)
     }
@@ -165,20 +164,34 @@ impl Feed {
         Batcher::new(self, batches).copy(server, &query).await.map(drop)
     }
 
-    /// The highest ID, if it is above the cursor.
-    pub(super) async fn last_new_id(&mut self, server: &mut dyn Server) -> Result<Option<i64>> {
-        let query = format!("SELECT max({}) FROM {}", self.ordering.sort_key()?, self.from);
-        let cell = collect(server, &query, None).await?.rows.into_iter().flatten().next();
-        let Some(last) = cell.filter(|cell| *cell != Cell::Value(Value::Null)).as_ref().map(cursor::integer).transpose()? else {
-            return Ok(None);
-        };
-        let is_offset_ahead = self.cursor.id.is_some_and(|id| id > last);
-        if is_offset_ahead && !self.is_offset_ahead {
-            let remedy = "if its numbers have started again, reset the offset; rows up to the offset are not read";
-            tracing::warn!(subject = self.subject, offset = self.cursor.id, last, remedy, "source_offset_ahead");
+    /// The highest ID, if it is above the cursor. Fails if the IDs have started again.
+    pub(super) async fn last_new_id(&mut self, server: &mut dyn Server, batches: &Sender<SourceBatch>) -> Result<Option<i64>> {
+        let last = self.highest_id(server, "TRUE").await?;
+        let Some(offset) = self.cursor.id else { return Ok(last) };
+        let key = self.ordering.sort_key()?;
+        if let Some(left) = self.highest_left
+            && let Some(id) = self.highest_id(server, &format!("{key} > {left} AND {key} <= {offset}")).await?
+        {
+            return Err(Error::failed(format_args!(
+                "a new row has the ID {id}, which the offset {offset} has passed, so the IDs have started again; stop the connector, \
+                 and reset or set its offset"
+            )));
         }
-        self.is_offset_ahead = is_offset_ahead;
-        Ok((Some(last) > self.cursor.id).then_some(last))
+        let highest = last.unwrap_or(i64::MIN);
+        if highest < offset && self.highest_left.is_none_or(|left| highest < left) {
+            self.highest_left = Some(highest);
+            let mut batch = SourceBatch::default();
+            batch.offsets = self.offsets(self.cursor)?;
+            batch.commit = true;
+            batch::send(batches, batch).await?;
+        }
+        Ok(last.filter(|last| *last > offset))
+    }
+
+    async fn highest_id(&self, server: &mut dyn Server, condition: &str) -> Result<Option<i64>> {
+        let query = format!("SELECT max({}) FROM {} WHERE {condition}", self.ordering.sort_key()?, self.from);
+        let cell = collect(server, &query, None).await?.rows.into_iter().flatten().next();
+        cell.filter(|cell| *cell != Cell::Value(Value::Null)).as_ref().map(cursor::integer).transpose()
     }
 
     pub(super) async fn copy_through_id(&mut self, server: &mut dyn Server, id: i64, batches: &Sender<SourceBatch>) -> Result<()> {
@@ -206,6 +219,7 @@ impl Feed {
         }
         let last = Batcher::new(self, batches).copy(server, &self.select(bound)?).await?;
         self.cursor = last.unwrap_or(self.cursor);
+        self.highest_left.take_if(|_| last.is_some());
         let lateness = self.read_through.zip(last.and_then(|last| last.timestamp)).map(|(through, newest)| through.saturating_sub(newest));
         if lateness > Some(MAX_LATENESS) && !std::mem::replace(&mut self.has_late_rows, true) {
             super::reader::report(Some(&self.subject), LATE_ROW);
@@ -270,7 +284,7 @@ impl Feed {
         let assignment = match id.as_ref().filter(|_| timestamps.is_empty()).map(generator) {
             None => timestamps.iter().any(|column| generator(column) != Some(Generator::Clock)).then_some(APPLICATION_CLOCK),
             Some(Some(Generator::Counter)) => None,
-            Some(Some(Generator::UnorderedCounter)) => Some(UNORDERED_COUNTER),
+            Some(Some(Generator::UnorderedCounter)) => Some(Doubt::UNORDERED_COUNTER),
             Some(Some(Generator::Clock) | None) => Some(APPLICATION_COUNTER),
         };
         Ok([definition.doubt, nullable.map(|_| NULLABLE), assignment].into_iter().flatten().collect())

@@ -2,7 +2,6 @@
 
 use chrono::DateTime;
 use milena_connect_api::support::avro::UNBOUNDED_SCALE;
-use milena_connect_api::support::{Alteration, is_exact_double};
 use milena_connect_api::{Config, Decimal, Error, Result, Schema, Struct, Type, Value};
 
 use super::server::{Cell, Column, ColumnType};
@@ -12,11 +11,6 @@ use crate::zone::Zone;
 /// The most digits that always fit into an int64.
 const MAX_INTEGER_DIGITS: i32 = 18;
 const ZERO_DATES: &str = "zerodatetimebehavior";
-
-const CUT_TIMESTAMP: Alteration =
-    Alteration { change: "a timestamp was cut to milliseconds", remedy: "set timestamp.granularity=micros_iso_datetime_string" };
-const CUT_TIME: Alteration = Alteration { change: "a time was cut to milliseconds", remedy: "cast the column to text in a query" };
-const ROUNDED: Alteration = Alteration { change: "a decimal was rounded to a double", remedy: "set numeric.mapping=precision_only" };
 
 /// The options that affect types.
 #[derive(Debug, Clone, Copy)]
@@ -161,42 +155,34 @@ impl Fields {
             (Cell::ZeroDate, _) => Err(Error::data("no field can hold a zero date; add zeroDateTimeBehavior=CONVERT_TO_NULL to the URL")),
             (Cell::Unreadable(reason), _) => Err(unreadable(reason)),
             (Cell::Number(text), _) if *schema.kind() == Type::String => Ok(text.into()),
-            (Cell::Number(text), _) => self.number(column, schema, &text),
-            (Cell::Micros(micros), ColumnType::Timestamp { has_zone: true }) => self.timestamp(column, micros),
-            (Cell::Micros(micros), ColumnType::Timestamp { has_zone: false }) => {
-                self.timestamp(column, self.conversions.zone.instant(micros)?)
-            }
+            (Cell::Number(text), _) => Self::number(schema, &text),
+            (Cell::Micros(micros), ColumnType::Timestamp { has_zone: true }) => self.timestamp(micros),
+            (Cell::Micros(micros), ColumnType::Timestamp { has_zone: false }) => self.timestamp(self.conversions.zone.instant(micros)?),
             (Cell::Micros(micros @ 0..MICROS_PER_DAY), ColumnType::Time) => {
-                Ok(Value::Time(self.millis(column, micros, CUT_TIME).try_into().map_err(Error::data)?))
+                Ok(Value::Time(micros.div_euclid(1000).try_into().map_err(Error::data)?))
             }
             (Cell::Micros(_), ColumnType::Time) => Err(unreadable("the time is not within a day")),
             (Cell::Micros(micros), _) => Ok(Value::Date(micros.div_euclid(MICROS_PER_DAY).try_into().map_err(Error::data)?)),
         }
     }
 
-    fn number(&self, column: &Column, schema: &Schema, text: &str) -> Result<Value> {
+    fn number(schema: &Schema, text: &str) -> Result<Value> {
         let decimal: Decimal = text.parse().map_err(|_| unreadable("a decimal cannot be NaN or infinite"))?;
         match schema.kind() {
             Type::Int8 => Mapping::Int8.number(text),
             Type::Int16 => Mapping::Int16.number(text),
             Type::Int32 => Mapping::Int32.number(text),
             Type::Int64 => Mapping::Int64.number(text),
-            Type::Float64 => {
-                let double: f64 = text.parse().map_err(Error::data)?;
-                if !is_exact_double(text) {
-                    ROUNDED.report(self.schema.name(), &column.name);
-                }
-                Ok(Value::Float64(double))
-            }
+            Type::Float64 => text.parse().map(Value::Float64).map_err(Error::data),
             _ => Ok(Value::Decimal(decimal.with_scale(schema.scale().unwrap_or_default())?)),
         }
     }
 
-    fn timestamp(&self, column: &Column, instant: i64) -> Result<Value> {
+    fn timestamp(&self, instant: i64) -> Result<Value> {
         let Conversions { zone, timestamps, units_per_micro, .. } = self.conversions;
         let units = i128::from(instant) * i128::from(units_per_micro);
         match timestamps {
-            Timestamps::Kafka => Ok(Value::Timestamp(self.millis(column, instant, CUT_TIMESTAMP))),
+            Timestamps::Kafka => Ok(Value::Timestamp(instant.div_euclid(1000))),
             Timestamps::Number => {
                 let overflow =
                     |_| Error::data("an int64 of nanoseconds holds only the years 1678 to 2261; use another timestamp.granularity");
@@ -208,13 +194,6 @@ impl Fields {
                 Ok(time.format(if units_per_micro == 1 { "%Y-%m-%dT%H:%M:%S%.6f" } else { "%Y-%m-%dT%H:%M:%S%.9f" }).to_string().into())
             }
         }
-    }
-
-    fn millis(&self, column: &Column, micros: i64, cut: Alteration) -> i64 {
-        if micros % 1000 != 0 {
-            cut.report(self.schema.name(), &column.name);
-        }
-        micros.div_euclid(1000)
     }
 }
 

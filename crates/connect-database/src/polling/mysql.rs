@@ -43,8 +43,6 @@ const REFRESH_PAUSE_MS: u64 = 110;
 const MAX_REFRESH_ATTEMPTS: u64 = 20;
 
 const INVISIBLE: Doubt = Doubt { reason: "the table has INVISIBLE columns, which are left out", remedy: "name them in a query" };
-const NO_PRIVILEGE: Doubt =
-    Doubt { reason: "the user cannot see the transactions of other users", remedy: "grant PROCESS on *.* to the user" };
 
 pub(super) struct MySql {
     connection: Conn,
@@ -142,7 +140,7 @@ impl Server for MySql {
             result => result.map(|()| true).map_err(error)?,
         };
         let is_replica = self.number(IS_REPLICA).await? != 0;
-        Ok([is_replica.then_some(Doubt::REPLICA), (!self.sees_transactions).then_some(NO_PRIVILEGE)].into_iter().flatten().collect())
+        Ok([is_replica.then_some(Doubt::REPLICA), (!self.sees_transactions).then_some(Doubt::NO_PRIVILEGE)].into_iter().flatten().collect())
     }
 
     /// `NOW()` is the start of a statement, and a statement takes its number before it changes a row. It can wait for a lock meanwhile.

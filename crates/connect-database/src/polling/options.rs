@@ -53,7 +53,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::optional("timestamp.initial", Kind::Integer(-1, MAX_TIMESTAMP), "Where to start, in milliseconds since 1970; -1 is now."),
     Key::with_default("timestamp.delay.interval.ms", Kind::Integer(0, MAX_TIMESTAMP), "0", "How much longer a row is held back."),
     Key::optional("late.commit.wait.ms", Kind::NON_NEGATIVE, "The age at which an open transaction no longer holds rows back."),
-    Key::with_default("db.timezone", Kind::String, "UTC", "The time zone of the columns that have none."),
+    Key::optional("db.timezone", Kind::String, "The time zone of the columns that have none. The default is UTC."),
     Key::with_default("timestamp.granularity", GRANULARITIES, "connect_logical", "The type of timestamps."),
     Key::optional("numeric.mapping", NUMERIC_MAPPINGS, "Which of PostgreSQL's numeric columns become integers or doubles."),
     Key::with_default(DECIMALS, Kind::Choice(&["precise", "string"]), "precise", "precise, or string to send decimals as text."),

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_connect_api::{Result, SourceBatch, SourceOffsets};
+use milena_connect_api::{Error, Result, SourceBatch, SourceOffsets};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::watch;
 
@@ -30,7 +30,7 @@ pub(super) async fn run(settings: Arc<Settings>, offsets: SourceOffsets, batches
         tracing::warn!(option, reason = "the mode does not use it", "connector_option_ignored");
     }
     if settings.mode != Mode::Bulk {
-        server.blind_spots(kind).await?.into_iter().for_each(|doubt| report(None, doubt));
+        server.blind_spots(kind).await?.into_iter().try_for_each(|doubt| weigh(&settings, None, doubt))?;
     }
     let mut feeds = open_feeds(&settings, server, &offsets, &batches).await?;
     let mut barrier = Barrier::new(kind, settings.wait_limit);
@@ -73,7 +73,7 @@ async fn open_feeds(
     for table in tables {
         let mut feed = Feed::new(settings.clone(), table)?;
         let doubts = feed.open(server, offsets).await.map_err(|error| error.context(&feed.subject))?;
-        doubts.into_iter().for_each(|doubt| report(Some(&feed.subject), doubt));
+        doubts.into_iter().try_for_each(|doubt| weigh(settings, Some(&feed.subject), doubt))?;
         // Otherwise a restart would move the start of `timestamp.initial=-1`.
         if let Some(initial) = feed.start_at_initial_timestamp(server).await? {
             let mut first = SourceBatch::default();
@@ -103,7 +103,7 @@ async fn poll(
             // Each bound must be read before the barrier lists the open transactions (P1).
             let mut grown = Vec::new();
             for feed in feeds {
-                let last = feed.last_new_id(server).await.map_err(|error| error.context(&feed.subject))?;
+                let last = feed.last_new_id(server, batches).await.map_err(|error| error.context(&feed.subject))?;
                 grown.extend(last.map(|last| (feed, last)));
             }
             if !grown.is_empty() {
@@ -120,6 +120,19 @@ async fn poll(
             }
         }
     }
+    Ok(())
+}
+
+/// Refuses a source that is seen to lose rows which commit late, unless the operator has stated how late they can be.
+fn weigh(settings: &Settings, subject: Option<&str>, doubt: Doubt) -> Result<()> {
+    let has_limit = settings.wait_limit.is_some() || settings.mode.has_timestamp() && settings.delay_micros > 0;
+    if !has_limit && [Doubt::NO_PRIVILEGE, Doubt::REPLICA, Doubt::UNORDERED_COUNTER].contains(&doubt) {
+        let Doubt { reason, remedy } = doubt;
+        let error =
+            Error::config(format_args!("rows can be lost, because {reason}; {remedy}; or accept that by setting late.commit.wait.ms"));
+        return Err(subject.into_iter().fold(error, Error::context));
+    }
+    report(subject, doubt);
     Ok(())
 }
 

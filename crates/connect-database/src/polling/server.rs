@@ -136,6 +136,12 @@ impl Doubt {
         remedy: "poll the server that is written to, or use a timestamp mode with a timestamp.delay.interval.ms above the lag and the \
             longest transaction",
     };
+    pub(super) const NO_PRIVILEGE: Self =
+        Self { reason: "the user cannot see the transactions of other users", remedy: "grant PROCESS on *.* to the user" };
+    pub(super) const UNORDERED_COUNTER: Self = Self {
+        reason: "the sequence of the incrementing column caches values, cycles or descends",
+        remedy: "alter the sequence to CACHE 1 NO CYCLE",
+    };
     pub(super) const DERIVED: Self = Self {
         reason: "a query or view can return a row later than its cursor was written, for example after a join or filter starts to match",
         remedy: "make sure that such a change also advances the cursor, and that the database assigns the cursor",

@@ -1,10 +1,10 @@
 //! Chooses the field and the parser for each of PostgreSQL's types, in both record formats.
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Decimal, Error, Result, Value};
 
 use super::shapes::Shape;
-use super::text::{full_interval, parse_verbatim, split_array, utc_time};
+use super::text::{full_interval, parse_verbatim, split_array};
 use crate::capture::mapping::{Mapping, Modes, Unit, names};
 use crate::capture::settings::Settings;
 
@@ -16,12 +16,8 @@ const PRINTED_TYPES: &[&str] =
 /// The types whose arrays Debezium does not know.
 const WITHOUT_ARRAYS: &[&str] = &["interval", "money", "xml", "bit", "varbit", "point", "line", "circle", "box", "lseg", "path", "polygon"];
 
-const AS_TEXT: &str = "store the value as text";
-const BOUNDS: Alteration = Alteration { change: "an array lost its lower bound", remedy: AS_TEXT };
-const BIT_LENGTH: Alteration = Alteration { change: "a bit string lost its length", remedy: AS_TEXT };
-const OFFSET: Alteration = Alteration { change: "a time with a zone became a time of day in UTC", remedy: AS_TEXT };
-const DAYS: Alteration = Alteration { change: "the days of an interval became 24 hours each", remedy: "set interval.handling.mode=string" };
-const MONTHS: Alteration = Alteration { change: "the months of an interval became days", remedy: "set interval.handling.mode=string" };
+const BOUNDS: Loss = Loss { change: "the array would lose its lower bound", remedy: "let it start at 1" };
+const MONTHS: Loss = Loss { change: "the months of the interval would become days", remedy: "set interval.handling.mode=string" };
 
 /// The options and server settings that affect types.
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +27,6 @@ pub(super) struct Types {
     money_scale: i32,
     /// The decimals of the database's `lc_monetary`. The session prints money with two, whatever the currency has.
     currency_scale: i32,
-    keeps_time_offsets: bool,
     keeps_decimal_scales: bool,
 }
 
@@ -42,14 +37,14 @@ pub(super) struct Codec {
     pub(super) length: Option<usize>,
     /// Whether Debezium gives the field a default.
     pub(super) has_default: bool,
-    /// Whether an option keeps the offset of a time or the scale of a decimal.
+    /// Whether it keeps the offset of a time or the scale of a decimal.
     pub(super) keeps_form: bool,
     has_arrays: bool,
     syntax: Syntax,
     /// The scale of a decimal that is sent as text.
     scale: Option<i32>,
     is_numeric: bool,
-    is_varbit: bool,
+    pub(super) is_varbit: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,14 +64,7 @@ impl Types {
         let (config, modes) = (&settings.config, settings.modes);
         let hstore = if config.is("hstore.handling.mode", "map") { Shape::HstoreMap } else { Shape::HstoreJson };
         let money_scale = config.number("money.fraction.digits")?;
-        Ok(Self {
-            modes,
-            hstore,
-            money_scale,
-            currency_scale,
-            keeps_time_offsets: config.flag("time.offsets.kept"),
-            keeps_decimal_scales: config.flag("decimal.scales.kept"),
-        })
+        Ok(Self { modes, hstore, money_scale, currency_scale, keeps_decimal_scales: config.flag("decimal.scales.kept") })
     }
 }
 
@@ -137,7 +125,7 @@ impl Codec {
         };
         let lacks_default = ["money", "bytea", "timetz", "tsvector"].contains(&name) || PRINTED_TYPES.contains(&name);
         let keeps_form = match name {
-            "timetz" => types.keeps_time_offsets,
+            "timetz" => true,
             "numeric" => types.keeps_decimal_scales && mapping == Mapping::VariableDecimal,
             _ => false,
         };
@@ -178,7 +166,7 @@ impl Codec {
         if self.has_arrays { array } else { Self::of_extension("", types) }
     }
 
-    /// Whether Debezium leaves such a column out by default.
+    /// Whether Debezium has no format for the type.
     pub(super) fn is_unknown(&self) -> bool {
         self.syntax == Syntax::Unknown
     }
@@ -191,12 +179,21 @@ impl Codec {
     }
 
     /// What [`parse`](Self::parse) loses of `text`.
-    pub(super) fn alteration(&self, text: &str) -> Option<Alteration> {
+    pub(super) fn loss(&self, text: &str) -> Option<Loss> {
         match &self.mapping {
             Mapping::Array(_) if text.starts_with('[') => Some(BOUNDS),
-            Mapping::Array(item) if matches!(**item, Mapping::String | Mapping::Int16 | Mapping::Int32 | Mapping::Int64) => None,
-            Mapping::Array(item) => split_array(text)?.iter().flatten().find_map(|text| self.scalar_alteration(item, text)),
-            mapping => self.scalar_alteration(mapping, text),
+            Mapping::MicroDuration if text.split('T').next().is_some_and(|date| date.contains(['Y', 'M'])) => Some(MONTHS),
+            _ => None,
+        }
+    }
+
+    /// Whether an option makes [`parse`](Self::parse) round `text`.
+    pub(super) fn rounds(&self, text: &str) -> bool {
+        let micros = || format!("{:0<6}", text.split_once('.')?.1.trim_end_matches(" BC")).parse().ok();
+        match &self.mapping {
+            Mapping::Float64 => self.is_numeric && self.mapping.rounds_decimal(&text.replace(['$', ','], "")),
+            Mapping::Time(_) | Mapping::Timestamp(_) => micros().is_some_and(|micros| self.mapping.rounds_time(micros)),
+            _ => false,
         }
     }
 
@@ -234,26 +231,6 @@ impl Codec {
         shape.into()
     }
 
-    fn scalar_alteration(&self, mapping: &Mapping, text: &str) -> Option<Alteration> {
-        match mapping {
-            Mapping::Float64 if self.is_numeric => mapping.alters_decimal(&text.replace(['$', ','], "")),
-            Mapping::Boolean if text.is_empty() => Some(BIT_LENGTH),
-            // The record has the declared length, or none.
-            Mapping::Bits(i32::MAX) if text.starts_with('0') => Some(BIT_LENGTH),
-            Mapping::Bits(length @ ..i32::MAX) if self.is_varbit && usize::try_from(*length) != Ok(text.len()) => Some(BIT_LENGTH),
-            Mapping::Named(names::ZONED_TIME) if self.syntax == Syntax::Debezium && (!text.ends_with("+00") || text.starts_with("24")) => {
-                Some(OFFSET)
-            }
-            Mapping::MicroDuration if text.split('T').next().is_some_and(|date| date.contains(['Y', 'M'])) => Some(MONTHS),
-            Mapping::MicroDuration if text.contains('D') => Some(DAYS),
-            Mapping::Time(Unit::Connect) | Mapping::Timestamp(Unit::Connect) => {
-                let fraction = text.split_once('.')?.1.trim_end_matches(" BC");
-                mapping.alters_time(format!("{fraction:0<6}").parse().ok()?)
-            }
-            _ => None,
-        }
-    }
-
     fn scalar(&self, mapping: &Mapping, text: &str) -> Result<Value> {
         match self.syntax {
             Syntax::Verbatim => parse_verbatim(mapping, text),
@@ -279,7 +256,6 @@ pub(crate) fn numeric_digits(modifier: i32) -> Option<(i32, i32)> {
 fn parse_as_debezium(mapping: &Mapping, text: &str) -> Result<Value> {
     let side = || usize::from(!text.starts_with('-'));
     Ok(match mapping {
-        Mapping::Named(names::ZONED_TIME) => utc_time(text).ok_or_else(|| mapping.mismatch())?.into(),
         Mapping::Named(names::INTERVAL) => full_interval(text).ok_or_else(|| mapping.mismatch())?.into(),
         Mapping::VariableDecimal if text.contains('.') => mapping.number(text.trim_end_matches('0').trim_end_matches('.'))?,
         Mapping::DecimalText if text == "NaN" => "NAN".into(),

@@ -1,6 +1,6 @@
 //! Reports the changes that the server does not send: those outside the publication, and those that DDL makes without logging rows.
 //!
-//! It compares each reading of the catalog with the previous one. With `faithful.copy`, the offset has the captured tables' part of the
+//! It compares each reading of the catalog with the previous one. The offset has the captured tables' part of the
 //! latest reading, which the next run takes as its previous one. Without it, DDL from before the task's start is missed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use crate::capture::table::TableName;
 const INTERVAL: Duration = Duration::from_secs(5);
 /// With a large catalog, the pause is this many times as long as a reading.
 const PAUSE_FACTOR: u32 = 100;
-/// With `repair.enabled`, the catalog is read this many times as often.
+/// With `faithful.copy`, the catalog is read this many times as often.
 const REPAIR_SPEEDUP: u32 = 5;
 /// Keeps an offset well below the size limit of a record. The oldest tables that fit are stored.
 const MAX_STORED_BYTES: usize = 256 * 1024;
@@ -188,20 +188,20 @@ impl Coverage {
         let is_first = latest.is_none();
         let when = if is_first { "while the task was not running, " } else { "" };
         let mut earlier = latest.unwrap_or_else(|| {
-            let stored = settings.definitions.get().filter(|_| settings.is_faithful());
+            let stored = settings.definitions.get();
             Reading::restore(stored.as_deref().unwrap_or_default(), &current, |name| settings.captures(name))
         });
         // A table that this task has published counts as new.
         let is_published = |oid: &u32| current.tables.get(oid).is_some_and(|new| new.published_as == Some(*oid));
         earlier.tables.retain(|oid, old| !(self.adds_tables && old.is_unpublished() && is_published(oid)));
         if !current.omitted.is_empty() && current.omitted != earlier.omitted {
-            let remedy = "add them to the publication's parameter publish, and copy the tables again with a signal that sets truncate; or \
+            let remedy = "add them to the publication's parameter publish, and copy the tables again; or \
                 add them to skipped.operations";
             tracing::warn!(operations = current.omitted, publication, remedy, "operations_not_published");
         }
         for table in current.newly_unpublished(&earlier) {
-            let remedy = "add it to the publication, or restart the task if that is filtered, and then copy the table with a signal, \
-                which must set truncate if it was captured before; a partitioned table needs publish_via_partition_root = true";
+            let remedy = "add it to the publication, or restart the task if that is filtered, and then copy the table with a signal; \
+                a partitioned table needs publish_via_partition_root = true";
             let remedy = if self.adds_tables { "the task keeps trying, and its status has the cause" } else { remedy };
             tracing::warn!(table = ?table.to_string(), publication, remedy, "table_not_published");
         }
@@ -333,7 +333,7 @@ impl Reading {
     }
 
     fn store(&self, settings: &Settings) {
-        settings.definitions.set(settings.is_faithful().then(|| self.to_stored(MAX_STORED_BYTES).into()));
+        settings.definitions.set(Some(self.to_stored(MAX_STORED_BYTES).into()));
     }
 
     /// The captured tables that fit in `limit_bytes`, each with all its partitions.

@@ -173,7 +173,14 @@ impl Database for Postgres {
     async fn columns(&mut self) -> Result<TableColumns> {
         let mut tables = self.coverage.columns();
         tables.retain(|table, _| !self.published.contains(table));
+        for table in tables.keys() {
+            self.catalog.load_relatives(table).await?;
+        }
         Ok(tables)
+    }
+
+    async fn check_former_keys(&mut self) -> Result<()> {
+        self.catalog.check_former_keys().await
     }
 
     async fn first_position(&mut self) -> Result<WalPosition> {

@@ -71,7 +71,7 @@ impl Catalog {
             }
         }
         if !self.settings.repairs {
-            return Err(Error::failed("give it a primary key, or set repair.enabled=true"));
+            return Err(Error::failed("give it a primary key or REPLICA IDENTITY FULL"));
         }
         self.client.batch_execute(&statements).await.map_err(error)?;
         tracing::info!(table = ?table.to_string(), identity = "FULL", "replica_identity_set");

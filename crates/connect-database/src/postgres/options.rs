@@ -36,7 +36,6 @@ pub(super) const OPTIONS: &[Key] = &[
         "false",
         "Whether a numeric without a declared scale keeps its trailing zeros.",
     ),
-    Key::with_default("time.offsets.kept", Kind::Boolean, "false", "Whether a timetz keeps its offset instead of being sent in UTC."),
     Key::optional(
         "publish.via.partition.root",
         Kind::Boolean,
@@ -52,7 +51,12 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("interval.handling.mode", Kind::Choice(&["numeric", "string"]), "numeric", "The type of intervals."),
     Key::with_default("hstore.handling.mode", Kind::Choice(&["json", "map"]), "json", "The type of hstore values."),
     Key::with_default("money.fraction.digits", Kind::Integer(0, 18), "2", "The scale of money values."),
-    Key::with_default("include.unknown.datatypes", Kind::Boolean, "false", "Whether columns of other types are sent as bytes."),
+    Key::with_default(
+        "include.unknown.datatypes",
+        Kind::Boolean,
+        "false",
+        "Whether columns of other types are sent as bytes instead of text.",
+    ),
     Key::with_default("status.update.interval.ms", Kind::POSITIVE, "10000", "The longest time between reports to the server."),
     PLACEHOLDER,
 ];
@@ -61,6 +65,7 @@ const CONFIRMS: &str = "the slot is always confirmed up to the committed offset;
 const ONE_DATABASE: &str = "a connector reads only database.dbname; use schema.include.list or schema.exclude.list";
 
 pub(super) const FOREIGN: &[ForeignOption] = &[
+    ForeignOption::harmless("time.offsets.kept", "a timetz always keeps its offset"),
     ForeignOption::harmless("database.tcpKeepAlive", "TCP keepalives are always on"),
     ForeignOption::harmless("database.include.list", "Debezium ignores it for PostgreSQL too"),
     ForeignOption::refused("database.exclude.list", ONE_DATABASE),
@@ -93,7 +98,7 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
     let is_slot_name = |name: &str| name.len() < 64 && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     let expect = |option, is_valid: bool, expected| (option, (!is_valid).then(|| config.invalid(option, expected)));
     let is_text = !config.get(PLACEHOLDER.name).is_some_and(|text| text.starts_with("hex:"));
-    let repairs = config.flag(crate::faithful::REPAIR.name);
+    let repairs = config.flag(crate::faithful::KEY.name);
     let may_manage = repairs && config.is("publication.autocreate.mode", "filtered");
     let may_protect = repairs && !config.is("publication.autocreate.mode", "disabled");
     let checks = [
@@ -103,12 +108,12 @@ pub(super) fn validate(config: &Config) -> Vec<Problem> {
         expect(
             MANAGED.name,
             !config.flag(MANAGED.name) || may_manage,
-            "false without repair.enabled and publication.autocreate.mode=filtered",
+            "false without faithful.copy and publication.autocreate.mode=filtered",
         ),
         expect(
             MANAGED.name,
             !config.is(MANAGED.name, "selected") || may_protect,
-            "false without repair.enabled, or with publication.autocreate.mode=disabled",
+            "false without faithful.copy, or with publication.autocreate.mode=disabled",
         ),
         ("slot.stream.params", replication::stream_parameters(config).err()),
         ("replica.identity.autoset.values", publication::identities(config).err()),

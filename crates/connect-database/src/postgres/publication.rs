@@ -131,7 +131,7 @@ impl Catalog {
     /// Without `faithful.copy`, that never changes the topic of a selected partition, nor a publication that exists.
     async fn needs_parents(&self, existing: Option<bool>, filtered: bool) -> Result<bool> {
         let settings = &self.settings;
-        let may_change = existing.is_none() || existing == Some(false) && filtered && settings.is_faithful();
+        let may_change = existing.is_none() || existing == Some(false) && filtered && settings.repairs;
         if !may_change {
             return Ok(false);
         }
@@ -142,12 +142,12 @@ impl Catalog {
             if row.get::<_, bool>(4) {
                 return Ok(false);
             } else if row.get::<_, bool>(2) {
-                selects_parent |= is_selected && (settings.is_faithful() || row.get::<_, bool>(3));
+                selects_parent |= is_selected && (settings.repairs || row.get::<_, bool>(3));
             } else {
                 selects_partition |= is_selected;
             }
         }
-        Ok(match settings.is_faithful() {
+        Ok(match settings.repairs {
             true => selects_parent || !selects_partition && existing.is_none(),
             false => selects_parent && !selects_partition && settings.config.get("table.include.list").is_some(),
         })

@@ -32,9 +32,9 @@ const ATTRIBUTES: &str = "WITH stored AS (SELECT oid, relfilenode FROM pg_class 
     EXISTS (SELECT FROM pg_type t WHERE t.oid = (SELECT reltype FROM pg_class WHERE oid = $1) AND t.xmin = a.xmin), \
     EXISTS (SELECT FROM stored WHERE relfilenode <> oid) \
     FROM pg_attribute a LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
-/// Each with whether it identifies rows, and whether it is deferrable. The first is Debezium's record key.
+/// Each with whether it identifies rows, whether it is deferrable, and whether it is partial. The first is Debezium's record key.
 const UNIQUE_INDEXES: &str = "SELECT ARRAY (SELECT unnest((indkey::int2[])[0:indnkeyatts - 1])), \
-    CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END, NOT indimmediate \
+    CASE c.relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END, NOT indimmediate, indpred IS NOT NULL \
     FROM pg_index JOIN pg_class c ON c.oid = indrelid \
     JOIN pg_class i ON i.oid = indexrelid WHERE indrelid = $1 AND indisunique AND indexprs IS NULL ORDER BY NOT indisprimary, i.relname";
 /// Whether the index of the record key was added to the table no earlier than the transaction `$2` took its ID. Unlike the index's other
@@ -43,6 +43,11 @@ const IS_KEY_NEWER: &str = "SELECT age(a.xmin) BETWEEN 0 AND age($2::oid::text::
     JOIN pg_class i ON i.oid = indexrelid JOIN pg_attribute a ON (a.attrelid, a.attnum) = (indexrelid, 1) \
     JOIN pg_type t ON t.typrelid = indrelid WHERE indrelid = $1 AND indisunique AND indexprs IS NULL \
     ORDER BY NOT indisprimary, i.relname LIMIT 1";
+/// The tables that `$1.$2` is a partition of, and its partitions. One that has been dropped may have been a partition of any.
+const RELATIVES: &str = "WITH own AS (SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = $1 AND relname = $2) \
+    SELECT nspname::text, relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+    WHERE c.oid IN (SELECT relid FROM own, pg_partition_ancestors(own.oid) UNION SELECT relid FROM own, pg_partition_tree(own.oid)) \
+    OR relkind = 'p' AND NOT EXISTS (SELECT FROM own)";
 const TYPE: &str = "SELECT typtype::text, typbasetype, typtypmod, CASE WHEN typinput = 'array_in'::regproc AND typdelim = ',' \
     THEN typelem END, ARRAY (SELECT enumlabel::text FROM pg_enum WHERE enumtypid = t.oid ORDER BY enumsortorder), typname::text \
     FROM pg_type t WHERE t.oid = $1";
@@ -64,8 +69,8 @@ pub(super) struct Definition {
     attributes: Vec<Attribute>,
     /// The numbers of each unique index's columns, and whether it identifies rows.
     indexes: Vec<(Vec<i16>, bool)>,
-    /// Whether two rows can have the same record key within a transaction.
-    is_key_deferrable: bool,
+    /// Whether the first index is deferrable or partial, so that two rows can have the same values in it.
+    is_first_index_loose: bool,
     is_identity_deferrable: bool,
 }
 
@@ -99,32 +104,39 @@ impl Catalog {
         };
         let attributes = self.client.query(ATTRIBUTES, &[&oid]).await.map_err(error)?.iter().map(attribute).collect();
         let indexes = self.client.query(UNIQUE_INDEXES, &[&oid]).await.map_err(error)?;
-        let is_key_deferrable = indexes.first().is_some_and(|row| row.get(2));
+        let is_first_index_loose = indexes.first().is_some_and(|row| row.get(2) || row.get(3));
         let is_identity_deferrable = indexes.iter().any(|row| row.get(1) && row.get(2));
         let indexes = indexes.iter().map(|row| (row.get(0), row.get(1))).collect();
-        Ok(Definition { oid, name, attributes, indexes, is_key_deferrable, is_identity_deferrable })
+        Ok(Definition { oid, name, attributes, indexes, is_first_index_loose, is_identity_deferrable })
+    }
+
+    /// Makes the masks and exclusions of a partitioned table and of its partitions apply to each other.
+    pub(super) async fn load_relatives(&self, table: &TableName) -> Result<()> {
+        if !self.settings.hidden.is_empty() {
+            let rows = self.client.query(RELATIVES, &[&table.namespace, &table.table]).await.map_err(error)?;
+            self.settings.hidden.add_relatives(table, rows.iter().map(|row| TableName::new(row.get::<_, &str>(0), row.get::<_, &str>(1))));
+        }
+        Ok(())
     }
 
     /// Describes a table with the given columns. Without `flags_are_key`, the identifying columns come from the catalog.
     pub(super) async fn relation(&self, definition: &Definition, logged: &[ColumnInfo], flags_are_key: bool) -> Result<Relation> {
         let Definition { oid, name, .. } = definition;
-        let (mut identity, mut key) = definition.keys(logged, flags_are_key);
-        // Any other unique index can be partial, have nulls, or be missing from the log. So can a deferrable key.
-        if self.settings.repairs {
-            identity.retain(|_| flags_are_key || !definition.is_identity_deferrable);
-            key.clone_from(&identity);
-        }
+        self.load_relatives(name).await?;
+        let (identity, key) = definition.sound_keys(logged, flags_are_key);
+        // Any other unique index can be dropped without a trace in the log.
+        let key = if self.settings.repairs { identity.clone() } else { key };
         let (mut columns, mut codecs, mut known) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (index, info) in logged.iter().enumerate() {
             let codec = match known.entry((info.type_id, info.type_modifier)) {
                 Entry::Occupied(entry) => entry.into_mut(),
                 Entry::Vacant(entry) => entry.insert(self.codec(info.type_id, info.type_modifier).await?),
             };
-            // Debezium's format loses the length of a `varbit`, and has no text for an unknown type.
-            if self.settings.repairs && (codec.is_unknown() || info.type_id == BuiltIn::VARBIT.oid()) {
-                *codec = Codec::from(Mapping::String);
-            }
             let mut column = Column::new(&self.settings, name, info.name.to_string(), identity.contains(&index));
+            // Debezium's format loses the length of a `varbit`. It has an unknown type as bytes in a key, and on request.
+            let is_bytes = key.contains(&index) || column.is_in_record_key() || self.settings.config.flag("include.unknown.datatypes");
+            let is_text = codec.is_varbit || codec.is_unknown() && (self.settings.repairs || !is_bytes);
+            let codec = &if is_text { Codec::from(Mapping::String) } else { codec.clone() };
             (column.mapping, column.length) = (codec.mapping.clone(), codec.length);
             column.keeps_form = codec.keeps_form;
             column.is_jsonb = self.settings.repairs && [BuiltIn::JSONB.oid(), BuiltIn::JSONB_ARRAY.oid()].contains(&info.type_id);
@@ -135,24 +147,12 @@ impl Catalog {
                 column.default = attribute.default.as_deref().and_then(|expression| defaults::value(codec, expression));
                 column.earlier = attribute.history.earlier_value(codec, attribute.required || attribute.default.is_some());
             }
-            let is_dispensable = !column.in_key && !column.is_in_record_key() && !key.contains(&index);
-            if codec.is_unknown() && column.in_value && is_dispensable && !self.settings.config.flag("include.unknown.datatypes") {
-                let option = "include.unknown.datatypes";
-                tracing::warn!(table = ?name.to_string(), column = ?column.name, option, "column_omitted");
-                column.in_value = false;
-            }
             columns.push(column);
             codecs.push(codec.clone());
         }
         let table = Table::with_key::<WalPosition>(&self.settings, name.clone(), columns, key)?;
         if !table.has_record_key() && !self.settings.repairs {
             tracing::warn!(table = ?name.to_string(), "table_has_no_key");
-        }
-        if definition.is_key_deferrable && table.has_record_key() && self.settings.key_patterns(name).is_empty() {
-            let risk = "if a statement gives a row the key that another row then gives up, a copy by key loses that row";
-            let remedy = "name columns that are always unique in message.key.columns, or make the key NOT DEFERRABLE; then copy the \
-                table again with a signal that sets truncate";
-            tracing::warn!(table = ?name.to_string(), risk, remedy, "table_key_deferrable");
         }
         Ok(Relation { table: Arc::new(table), codecs, identity, oid: *oid })
     }
@@ -163,7 +163,7 @@ impl Catalog {
         if let Some((column, _)) = uncovered.next() {
             let risk = "an update of this column is sent under its new key only, so a copy by key keeps the old row";
             let remedy = "set REPLICA IDENTITY FULL, or an identity with all columns of the record key; if the column has been \
-                updated, then copy the table again with a signal that sets truncate";
+                updated, then empty the copies and copy the table again with a signal";
             tracing::warn!(table = ?table.name.to_string(), column = ?column.name, risk, remedy, "table_key_not_logged");
         }
     }
@@ -184,9 +184,8 @@ impl Catalog {
             return Ok(());
         }
         if self.client.query_opt(IS_KEY_NEWER, &[&definition.oid, &transaction]).await.map_err(error)?.is_some_and(|row| row.get(0)) {
-            let risk = "the log has no key for this table, and its present one may not have been unique, so a copy by key can lose rows";
-            let remedy = "copy it again with a signal that sets truncate";
-            tracing::warn!(table = ?name.to_string(), risk, remedy, "table_key_newer_than_change");
+            let reason = "its key is newer than a change, and may not have been unique then";
+            self.settings.copies().on_missed_change(name, reason);
         }
         Ok(())
     }
@@ -236,12 +235,29 @@ impl Definition {
         Ordering::new(&Vec::from_iter(parts))
     }
 
-    /// The columns of a snapshot. `published` lists those of the publication. Debezium adds the generated ones, which the log lacks.
-    pub(super) fn columns(&self, published: Option<&[String]>, with_generated: bool) -> Vec<ColumnInfo> {
-        let is_published = |attribute: &Attribute| published.is_none_or(|names| names.contains(&attribute.name));
-        let with_generated = with_generated && self.attributes.iter().all(|attribute| attribute.is_unlogged || is_published(attribute));
-        let selected = self.attributes.iter().filter(|it| if it.is_unlogged { with_generated } else { is_published(it) });
+    /// The columns of a snapshot. `published` lists those of the publication. The log would not keep the generated ones current.
+    pub(super) fn columns(&self, published: Option<&[String]>) -> Vec<ColumnInfo> {
+        let selected = self.attributes.iter().filter(|it| !it.is_unlogged && published.is_none_or(|names| names.contains(&it.name)));
         selected.map(|attribute| ColumnInfo::new(0, attribute.name.clone(), attribute.type_id, attribute.modifier)).collect()
+    }
+
+    /// The names of the columns of Debezium's record key and of today's, if the keys differ in their columns or their form.
+    pub(super) fn changed_key(&self, logged: &[ColumnInfo]) -> Option<[String; 2]> {
+        let (former, current) = (self.keys(logged, false).1, self.sound_keys(logged, false).1);
+        let has_new_form = |index: &usize| [BuiltIn::TIMETZ.oid(), BuiltIn::VARBIT.oid()].contains(&logged[*index].type_id);
+        let names = |key: &Vec<usize>| Vec::from_iter(key.iter().map(|index| &*logged[*index].name)).join(",");
+        (former != current || former.iter().any(has_new_form)).then(|| [names(&former), names(&current)])
+    }
+
+    /// As `keys`, but the record key is Debezium's only if it identifies a row and the log has it. Otherwise it is the identity.
+    fn sound_keys(&self, logged: &[ColumnInfo], flags_are_key: bool) -> (Vec<usize>, Vec<usize>) {
+        let (mut identity, key) = self.keys(logged, flags_are_key);
+        let is_required = |index: &usize| self.attributes.iter().any(|it| it.required && self.position(it, logged) == Some(*index));
+        let is_logged = identity.is_empty() || key.iter().all(|index| identity.contains(index));
+        let is_sound = !self.is_first_index_loose && is_logged && key.iter().all(is_required);
+        identity.retain(|_| flags_are_key || !self.is_identity_deferrable);
+        let key = if is_sound { key } else { identity.clone() };
+        (identity, key)
     }
 
     /// The indexes in `logged` of the identifying columns, and of Debezium's record key.
@@ -281,7 +297,8 @@ impl Relation {
         let (codec, column) = (&self.codecs[index], &self.table.columns[index]);
         let parsed = str::from_utf8(text).map_err(Error::data).and_then(|text| {
             let value = codec.parse(text)?;
-            codec.alteration(text).into_iter().for_each(|alteration| self.table.report(column, alteration));
+            codec.loss(text).map_or(Ok(()), |loss| self.table.check(column, loss))?;
+            self.table.check_rounding(column, || codec.rounds(text))?;
             Ok(value)
         });
         parsed.or_else(|error| self.table.salvage(column, error))
@@ -308,7 +325,7 @@ mod tests {
         };
         let (attributes, indexes) = ((1..).zip(columns).map(attribute).collect(), vec![(key.to_vec(), true)]);
         let logged: Vec<_> = logged.iter().map(|(name, flags)| ColumnInfo::new(*flags, (*name).into(), 23, -1)).collect();
-        Definition { oid: 1, name: TableName::default(), attributes, indexes, is_key_deferrable: false, is_identity_deferrable: false }
+        Definition { oid: 1, name: TableName::default(), attributes, indexes, is_first_index_loose: false, is_identity_deferrable: false }
             .keys(&logged, flags_are_key)
             .1
     }

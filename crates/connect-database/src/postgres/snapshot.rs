@@ -111,11 +111,26 @@ impl Catalog {
     }
 }
 
+impl Catalog {
+    /// Fails for the first table whose record key has other columns or another form than Debezium's, unless the operator has chosen it.
+    pub(super) async fn check_former_keys(&self) -> Result<()> {
+        for published in self.published(None).await?.into_iter().filter(|table| !self.settings.has_chosen_key(&table.name)) {
+            let definition = self.definition(published.oid, published.name.clone()).await?;
+            if let Some([former, current]) = definition.changed_key(&definition.columns(published.columns.as_deref())) {
+                let name = &published.name;
+                return Err(Error::config(format_args!(
+                    "the record key of {name} changes, because its former one ({former}) could merge or lose rows; check its consumers, \
+                     and add {name}:{current} to message.key.columns; see \"Capture's keys\" in the upgrade steps of 0.12.0 in the changelog"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
 impl Published {
     pub(super) async fn relation(&self, catalog: &Catalog, definition: &Definition) -> Result<Relation> {
-        // A repaired copy must not have a column that the log does not keep current.
-        let with_generated = !catalog.settings.repairs;
-        catalog.relation(definition, &definition.columns(self.columns.as_deref(), with_generated), false).await
+        catalog.relation(definition, &definition.columns(self.columns.as_deref()), false).await
     }
 }
 

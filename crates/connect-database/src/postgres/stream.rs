@@ -122,20 +122,18 @@ impl Reader<'_> {
                 }
                 self.relations.insert(relation_id, relation);
             }
-            Message::Insert { relation_id, tuple } => self.on_change(relation_id, Logged::Insert(&tuple), lsn).await?,
+            Message::Insert { relation_id, tuple } => self.on_change(relation_id, Some(Logged::Insert(&tuple)), lsn).await?,
             Message::Update { relation_id, old_tuple, new_tuple, key_type } => {
                 let old = old_tuple.as_ref().map(|tuple| Old { tuple, is_complete: key_type == Some('O') });
-                self.on_change(relation_id, Logged::Update(old, &new_tuple), lsn).await?;
+                self.on_change(relation_id, Some(Logged::Update(old, &new_tuple)), lsn).await?;
             }
             Message::Delete { relation_id, old_tuple, key_type } => {
-                self.on_change(relation_id, Logged::Delete(Old { tuple: &old_tuple, is_complete: key_type == 'O' }), lsn).await?;
+                self.on_change(relation_id, Some(Logged::Delete(Old { tuple: &old_tuple, is_complete: key_type == 'O' })), lsn).await?;
             }
             Message::Truncate { relation_ids, .. } => {
                 for relation_id in relation_ids {
-                    self.on_change(relation_id, Logged::Truncate, lsn).await?;
-                    if !self.catalog.settings.skipped.contains('t') {
-                        self.coverage.on_truncation(&self.catalog.settings, relation_id);
-                    }
+                    self.on_change(relation_id, None, lsn).await?;
+                    self.coverage.on_truncation(&self.catalog.settings, relation_id);
                 }
             }
             Message::Message { flags, lsn, prefix, content } => return self.on_logical_message(flags, lsn, &prefix, content),
@@ -148,7 +146,8 @@ impl Reader<'_> {
         Ok(None)
     }
 
-    async fn on_change(&mut self, oid: u32, logged: Logged<'_>, lsn: u64) -> Result<()> {
+    /// Without rows, the change is a truncation.
+    async fn on_change(&mut self, oid: u32, logged: Option<Logged<'_>>, lsn: u64) -> Result<()> {
         let (Some(transaction), Some(relation)) = (&mut self.transaction, self.relations.get(&oid)) else {
             return Err(Error::failed("the server sent a change without its transaction or table"));
         };
@@ -157,11 +156,18 @@ impl Reader<'_> {
         if (commit_lsn, changes) <= (self.output.position.lsn, self.output.position.changes) {
             return Ok(());
         }
-        if let Some(relation) = relation.as_ref().filter(|relation| self.output.needs(&relation.table, logged.may_remove_rows())) {
+        if let Some(relation) =
+            relation.as_ref().filter(|relation| self.output.needs(&relation.table, logged.as_ref().is_none_or(Logged::may_remove_rows)))
+        {
             let origin = transaction.origin(self.catalog, &relation.table.name, lsn);
             self.output.rename_transaction(|| format!("{id}:{lsn}"));
-            let change = logged.decode(self.catalog, relation, id).await;
-            if let Err(error) = change.and_then(|change| self.output.change(&relation.table, change, origin)) {
+            let added = match logged {
+                Some(logged) => {
+                    logged.decode(self.catalog, relation, id).await.and_then(|change| self.output.change(&relation.table, change, origin))
+                }
+                None => self.output.source_truncation(&relation.table, origin).await,
+            };
+            if let Err(error) = added {
                 self.output.reject_change(Some(&relation.table.name), &format!("{}#{changes}", format_lsn(commit_lsn)), error)?;
             }
         }

@@ -76,22 +76,6 @@ fn zoned_time(text: &str) -> String {
     }
 }
 
-/// `12:00:00.5+02` becomes `10:00:00.5Z`.
-pub(super) fn utc_time(text: &str) -> Option<String> {
-    let (clock, offset) = text.rsplit_once(['+', '-'])?;
-    let offset = offset.split(':').zip([3600, 60, 1]).map(|(part, unit)| Some(i64::from(part.parse::<u8>().ok()?) * unit));
-    let offset = offset.sum::<Option<i64>>()? * if text.contains('-') { -1_000_000 } else { 1_000_000 };
-    let micros = time(clock)?.checked_sub(offset)?.rem_euclid(MICROS_PER_DAY);
-    let (seconds, fraction) = (micros / 1_000_000, format!(".{:06}", micros % 1_000_000));
-    Some(format!(
-        "{:02}:{:02}:{:02}{}Z",
-        seconds / 3600,
-        seconds / 60 % 60,
-        seconds % 60,
-        fraction.trim_end_matches('0').trim_end_matches('.')
-    ))
-}
-
 /// Adds the terms that are zero: `PT1H` becomes `P0Y0M0DT1H0M0S`.
 pub(super) fn full_interval(text: &str) -> Option<String> {
     let (date, clock) = text.strip_prefix('P').map(|text| text.split_once('T').unwrap_or((text, "")))?;

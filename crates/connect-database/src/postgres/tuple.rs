@@ -15,7 +15,6 @@ pub(super) enum Logged<'a> {
     Insert(&'a TupleData),
     Update(Option<Old<'a>>, &'a TupleData),
     Delete(Old<'a>),
-    Truncate,
 }
 
 #[derive(Clone, Copy)]
@@ -30,6 +29,12 @@ struct Completed {
     /// With repairs, whether a value is missing because a later change has deleted the row or changed its key. A copy then drops the row
     /// at once instead of storing a null. A change of the key brings all values again.
     is_gone: bool,
+}
+
+impl Old<'_> {
+    fn mark(self, change: Change) -> Change {
+        if self.is_complete { change } else { Change::Partial(Box::new(change)) }
+    }
 }
 
 impl Logged<'_> {
@@ -49,10 +54,9 @@ impl Logged<'_> {
                 let before = decode(relation, old.tuple)?;
                 let Completed { row, is_gone } = complete(catalog, relation, new, Some((old, &before)), transaction).await?;
                 let before = fill(relation, old, before, Some(&row));
-                if is_gone { Change::Delete(before) } else { Change::Update(Some(before), row) }
+                old.mark(if is_gone { Change::Delete(before) } else { Change::Update(Some(before), row) })
             }
-            Self::Delete(old) => Change::Delete(fill(relation, old, decode(relation, old.tuple)?, None)),
-            Self::Truncate => Change::Truncate,
+            Self::Delete(old) => old.mark(Change::Delete(fill(relation, old, decode(relation, old.tuple)?, None))),
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Error, ErrorKind, Result};
 
 use super::connection::Connection;
@@ -17,17 +17,15 @@ pub(super) const MAX_STATEMENT_BYTES: usize = 1 << 20;
 /// How many rows are tried as the only one that breaks a deferred constraint. Each try applies the whole batch.
 const MAX_SINGLE_SUSPECTS: usize = 100;
 const CHECK_DEFERRED: &str = "SET CONSTRAINTS ALL IMMEDIATE";
-const UNAVAILABLE: Alteration = Alteration {
-    change: "a row was inserted without a value that its change event lacks",
-    remedy: "copy the row with a snapshot, or set REPLICA IDENTITY FULL for the source table",
+const UNAVAILABLE: Loss = Loss {
+    change: "the change omits this unchanged large value, and the table lacks the row",
+    remedy: "skip the record and copy the row again with a snapshot",
 };
-const NO_ROW: Alteration = Alteration { change: "an update matched no row, and was dropped", remedy: "set insert.mode=upsert" };
-const NO_EQUAL_ROW: Alteration = Alteration {
-    change: "a change without a key matched no row, so its old row may remain",
-    remedy: "copy the table again with a truncation",
+const NO_EQUAL_ROW: Loss = Loss {
+    change: "the change has no key and matches no row, so its old row may remain",
+    remedy: "skip the record and copy the table again",
 };
-const FILTERED: Alteration =
-    Alteration { change: "row security may have hidden rows from a delete", remedy: "give the user BYPASSRLS, or a policy for all rows" };
+const FILTERED: Loss = Loss { change: "row security may hide rows from the delete", remedy: "give the user BYPASSRLS" };
 
 /// An operation and the index of its record.
 pub(super) type Planned = (usize, Operation);
@@ -157,16 +155,17 @@ async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result
     let matched = connection.execute(&dialect.statement(first.action, first, operations.len())?, &cells).await.map_err(about)?;
     // A defined table lacks a row only until its snapshot sends that row, with all its values.
     let inserts_patch = first.action == Action::Patch && matched == 0 && !first.is_defined;
-    let is_new_row = first.action == Action::Insert || inserts_patch;
+    if first.action == Action::Insert || inserts_patch {
+        operations.iter().try_for_each(|operation| check_complete(operation)).map_err(about)?;
+    }
     if inserts_patch {
         connection.execute(&dialect.statement(Action::Upsert, first, 1)?, &cells).await.map_err(about)?;
     }
-    if first.action == Action::Update && matched == 0 {
-        let key = Vec::from_iter(first.key().map(|cell| cell.column.as_str()));
-        NO_ROW.report(Some(&first.target.unquoted()), &key.join(","));
-    }
-    if first.action == Action::Remove && matched == 0 {
-        NO_EQUAL_ROW.report(Some(&first.target.unquoted()), "");
+    if first.action == Action::Remove && matched == 0 && first.is_defined {
+        // Capture repairs a table that has missed changes, and a stopped partition would hold that repair up.
+        tracing::warn!(table = first.target.unquoted(), "sink_row_not_found");
+    } else if first.action == Action::Remove && matched == 0 {
+        NO_EQUAL_ROW.check_in(&first.topic, "op").map_err(about)?;
     }
     if let Some((receipt, last)) = first.receipt.as_ref().zip(operations[operations.len() - 1].receipt.as_ref()) {
         receipt.store(connection, last).await?;
@@ -176,10 +175,25 @@ async fn apply(connection: &mut Connection, operations: &[&Operation]) -> Result
         if connection.execute(&remaining, &cells).await.map_err(about)? > 0 {
             return Err(about(Error::data("a row security policy does not allow the delete")));
         }
-        FILTERED.report(Some(&first.target.unquoted()), "");
-    }
-    for operation in operations.iter().filter(|operation| is_new_row && !operation.is_defined) {
-        operation.unavailable.iter().for_each(|field| UNAVAILABLE.report(Some(&operation.target.unquoted()), field));
+        FILTERED.check_in(&first.topic, "op").map_err(about)?;
     }
     Ok(())
+}
+
+/// For an operation that inserts a row.
+fn check_complete(operation: &Operation) -> Result<()> {
+    let mut missing = operation.unavailable.iter().filter(|_| !operation.is_defined && !operation.may_be_incomplete);
+    missing
+        .try_for_each(|field| UNAVAILABLE.check_in(&operation.topic, field).map_err(|error| error.context(format_args!("field {field}"))))
+}
+
+/// After a restart, an update can be repeated for a row that a later record of the batch has already deleted.
+pub(super) fn excuse_deleted_rows(planned: &mut [Planned]) {
+    for index in 0..planned.len() {
+        let ((_, patch), later) = planned[index..].split_first_mut().expect("the index is in range");
+        let removes = |other: &Operation| other.action == Action::Truncate || other.action == Action::Delete && other.key().eq(patch.key());
+        if patch.action == Action::Patch && later.iter().any(|(_, other)| other.target == patch.target && removes(other)) {
+            patch.may_be_incomplete = true;
+        }
+    }
 }

@@ -104,6 +104,14 @@ impl Connection {
         }
     }
 
+    pub(super) async fn has_unique_index(&mut self, target: &Target) -> Result<bool> {
+        Ok(match self.describe(target).await?.keys {
+            Keys::Unknown => false,
+            Keys::Indexes(indexes) => !indexes.is_empty(),
+            Keys::Named => !self.rows(&format!("{POSTGRES_ARBITERS} AND indrelid = {}", postgres_oid(target)?)).await?.is_empty(),
+        })
+    }
+
     /// The extension of PostgreSQL that `target` is a part of.
     pub(crate) async fn extension_of(&mut self, target: &Target) -> Result<Option<String>> {
         if self.dialect() != Dialect::Postgres {

@@ -1,5 +1,7 @@
 //! The sink's connection to either database.
 
+use std::time::Duration;
+
 #[cfg(feature = "postgres")]
 use futures_util::TryStreamExt;
 use milena_connect_api::support::lossy_text;
@@ -95,6 +97,19 @@ impl Connection {
             Self::Postgres(..) => {}
             #[cfg(feature = "mysql")]
             Self::MySql(.., generation) => *generation += 1,
+        }
+    }
+
+    /// Makes the server close the connection, and release its locks, once it has been idle for `limit`. `None` lifts that.
+    ///
+    /// PostgreSQL needs none, because its limit for idle transactions is among the session's variables.
+    pub(super) async fn limit_idleness(&mut self, limit: Option<Duration>) -> Result<()> {
+        match (self.dialect(), limit) {
+            (Dialect::Postgres, _) => Ok(()),
+            (Dialect::MySql, Some(limit)) => {
+                self.run(&format!("SET @milena_wait = @@session.wait_timeout, SESSION wait_timeout = {}", limit.as_secs().max(1))).await
+            }
+            (Dialect::MySql, None) => self.run("SET SESSION wait_timeout = CAST(@milena_wait AS UNSIGNED)").await,
         }
     }
 

@@ -1,17 +1,12 @@
 //! The default of a column that the sink adds. The table's earlier rows get it, as they did in the source, which logs no change for that.
 
 use milena_connect_api::Value;
-use milena_connect_api::support::{Alteration, EarlierValue};
+use milena_connect_api::support::{EarlierValue, Loss};
 
 use super::operation::Cell;
 use super::parameter::Parameter;
 use super::sql::Dialect;
 use crate::quoting;
-
-const UNFILLED: Alteration = Alteration {
-    change: "the earlier rows have a null in a new column, because the record does not say which value the source gave them",
-    remedy: "copy the table again with a snapshot, unless the source updates each of those rows",
-};
 
 /// A column that the table lacks.
 pub(super) struct NewColumn {
@@ -40,15 +35,13 @@ impl NewColumn {
     }
 
     /// How the earlier rows may differ from the source's once the column is added, with or without its default.
-    pub(super) fn alteration(&self, dialect: Dialect, has_default: bool) -> Option<Alteration> {
+    pub(super) fn loss(&self, dialect: Dialect, has_default: bool) -> Option<Loss> {
         if self.earlier == EarlierValue::Known(Value::Null) {
             None
-        } else if has_default && self.literal(dialect, false).is_some() {
-            self.may_be_renamed.then_some(EarlierValue::MAY_BE_RENAMED)
         } else if self.may_be_renamed {
-            Some(EarlierValue::UNFILLED_IF_RENAMED)
+            Some(EarlierValue::MAY_BE_RENAMED)
         } else {
-            Some(UNFILLED)
+            (!has_default || self.literal(dialect, false).is_none()).then_some(EarlierValue::UNFILLED)
         }
     }
 }

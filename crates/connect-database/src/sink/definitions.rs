@@ -1,4 +1,4 @@
-//! Applies the table definitions that capture sends with `repair.enabled`, and leaves out the records that the ledger has.
+//! Applies the table definitions that capture sends with `faithful.copy`, and leaves out the records that the ledger has.
 
 use milena_connect_api::support::{Outlook, RepairMark};
 use milena_connect_api::{Error, Feedback, Result, SinkRecord};
@@ -9,6 +9,8 @@ use super::naming::Target;
 use super::operation::Action;
 use super::tables::Tables;
 use super::{Task, batch, blame, remedies, tables};
+
+const NEEDS_STAGE: &str = "a repair needs the right to create and drop tables beside the copy";
 
 /// What a record needs, given the ledger.
 enum Step {
@@ -62,7 +64,7 @@ impl Task {
 
     async fn step(&mut self, connection: &mut Connection, record: &SinkRecord) -> Result<Step> {
         if let Some(mark) = RepairMark::ending(&record.record) {
-            return Ok(Step::End(mark));
+            return Ok(if self.rules.settings.is_faithful { Step::End(mark) } else { Step::Skip });
         }
         let Some(definition) = self.rules.definition(&record.record) else { return Ok(Step::Write) };
         let Some(event) = self.rules.event(&record.record) else { return Ok(Step::Write) };
@@ -109,29 +111,23 @@ impl Task {
         let table = columns.target.unquoted();
         let layout = Layout::of(connection.dialect(), &columns.cells);
         self.adopt_exchanged_layout(connection, &table).await?;
+        let may_adopt = self.positions.has_written(&record.origin) && !self.may_be_shared(record, &columns.target);
         let ledger = self.ledger.as_mut().expect("`step` has read it");
         let former = match ledger.0.get(&table) {
             Some(entry) => self.rules.without_excluded(&record.record, entry.layout.clone())?,
-            None => tables::require_empty(connection, &self.rules.settings, &columns.target).await.map(|()| layout.clone())?,
+            None => {
+                tables::require_replaceable(connection, &self.rules.settings, &columns.target, may_adopt).await.map(|()| layout.clone())?
+            }
         };
         let is_staged = ledger.0.get(&table).is_some_and(|entry| entry.staged.is_some());
         // A first copy has no readers to protect. The source's own truncation during a repair empties only the staged rows.
-        let mut stages = (is_staged || ledger.0.contains_key(&table) && RepairMark::of(&record.record) == Some(RepairMark::Begin))
+        let stages = (is_staged
+            || (may_adopt || ledger.0.contains_key(&table)) && RepairMark::of(&record.record) == Some(RepairMark::Begin))
             && Tables::exists(connection, &self.rules.settings, &columns.target).await?;
         self.postponed.forget(std::slice::from_ref(&record.origin));
-        self.positions.forget(&record.origin);
         if stages {
-            match self.tables.stage(connection, &self.rules.settings, &columns, &former).await {
-                // A repair in place needs neither MySQL's DROP nor PostgreSQL's CREATE.
-                Err(error) if remedies::is_denied(&error) && !is_staged => {
-                    let risk = "readers see a part of the table's rows until its repair has ended";
-                    tracing::warn!(?table, %error, risk, "sink_repair_not_atomic");
-                    stages = false;
-                }
-                created => created?,
-            }
-        }
-        if stages {
+            let created = self.tables.stage(connection, &self.rules.settings, &columns, &former).await;
+            created.map_err(|error| if remedies::is_denied(&error) { error.context(NEEDS_STAGE) } else { error })?;
             let staged = Staged { layout, namespace: columns.target.namespace, table: columns.target.table };
             ledger.write(connection, &table, Entry { staged: Some(staged), ..Entry::after(record, former) }).await?;
         } else {
@@ -142,6 +138,7 @@ impl Task {
             self.tables.replace(connection, &self.rules.settings, &columns, &former).await?;
             ledger.write(connection, &table, Entry::after(record, layout)).await?;
         }
+        self.positions.forget(&record.origin);
         self.positions.follow(&record.origin, &table);
         Ok(())
     }

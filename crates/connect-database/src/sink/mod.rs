@@ -38,7 +38,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use milena_connect_api::support::{Alteration, Assignment, Outlook, RepairMark, SourceMetrics};
+use milena_connect_api::support::{Assignment, Loss, RepairMark, SinkAbilities, SourceMetrics};
 use milena_connect_api::{
     Config, Connector, Error, Feedback, FlushReason, Key, Problem, Result, Sink, SinkConnector, SinkOffsets, SinkRecord, TaskContext,
     TopicPartition,
@@ -62,17 +62,22 @@ use self::url::Url;
 const BATCH_TIMEOUT: Duration = Duration::from_secs(240);
 /// The same for a batch that publishes a repair, which writes a whole table.
 pub(crate) const PUBLICATION_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
-const UNORDERED_TRUNCATION: Alteration = Alteration {
-    change: "a truncation has no order with the rows of its topic's other partitions, so it can remove later rows or leave earlier ones",
-    remedy: "once the sink has caught up, empty the table and copy it again with a snapshot; to prevent this, capture into a topic with \
-        one partition",
+const UNORDERED_TRUNCATION: Loss = Loss {
+    change: "the truncation has no order with the rows of its topic's other partitions, so it could remove later rows or leave earlier ones",
+    remedy: "skip the record, empty the table and copy it again with a snapshot",
 };
+/// The server ends an idle transaction of a task without a lease after two thirds of this.
+const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
 pub(super) struct JdbcSink(pub(super) Vendor);
 
 struct Task {
     rules: Rules,
     url: Url,
+    /// After this time, the server ends an idle transaction. It is shorter than the lease, so no write follows those of a successor.
+    idle_limit: Duration,
+    /// Those of the option `topics`, and those that it has had a partition of.
+    topics: BTreeSet<String>,
     tolerates_errors: bool,
     /// The entries of `errors.skip.records`.
     skipped: Vec<String>,
@@ -115,12 +120,19 @@ impl SinkConnector for JdbcSink {
         if let Some(problem) = self.0.problems(&task.config).first() {
             return Err(Error::config(&problem.message));
         }
-        let url = Url::parse(self.0, &task.config)?;
+        let mut url = Url::parse(self.0, &task.config)?;
+        let idle_limit = task.lease.unwrap_or(DEFAULT_LEASE) / 3 * 2;
+        if url.dialect == sql::Dialect::Postgres {
+            // The URL's own variables follow, and take precedence.
+            url.session.insert(0, ("idle_in_transaction_session_timeout".to_owned(), idle_limit.as_millis().to_string()));
+        }
         let settings = Settings::new(self.0, &task.config)?;
         Ok(Box::new(Task {
             connection: Some(Connection::open(&url).await?),
             rules: Rules::new(&url, settings),
             url,
+            idle_limit,
+            topics: task.config.list("topics").into_iter().map(str::to_owned).collect(),
             tolerates_errors: task.config.is("errors.tolerance", "all"),
             skipped: task.config.list("errors.skip.records").into_iter().map(str::to_owned).collect(),
             partitioned: BTreeSet::new(),
@@ -133,6 +145,16 @@ impl SinkConnector for JdbcSink {
             unwritten: SinkOffsets::new(),
         }))
     }
+
+    fn abilities(&self, config: &Config) -> SinkAbilities {
+        let reads_keys = config.is(self.0.key_options().0, "record_key");
+        SinkAbilities { reads_keys, keeps_earlier_values: true, follows_repairs: config.flag(crate::faithful::KEY.name) }
+    }
+
+    /// Debezium's sink knows the types of times that are finer than milliseconds.
+    fn converter_defaults(&self) -> &'static [(&'static str, &'static str)] {
+        self.0.choose(&[("milena.time.precision", "micros")][..], &[])
+    }
 }
 
 #[async_trait]
@@ -143,6 +165,7 @@ impl Sink for Task {
 
     async fn open(&mut self, partitions: &[TopicPartition]) -> Result<SinkOffsets> {
         self.ledger = None;
+        self.topics.extend(partitions.iter().map(|partition| partition.topic().to_owned()));
         self.partitioned.extend(partitions.iter().filter(|it| it.partition() > 0).map(|it| it.topic().to_owned()));
         Ok(SinkOffsets::new())
     }
@@ -155,7 +178,7 @@ impl Sink for Task {
         let publishes = records.iter().any(|record| RepairMark::ending(&record.record).is_some());
         let limit = if publishes { PUBLICATION_TIMEOUT } else { BATCH_TIMEOUT };
         within(limit, Box::pin(self.write(&mut connection, records, feedback))).await?;
-        self.connection = Some(connection);
+        self.return_connection(connection).await?;
         feedback.request_commit();
         Ok(())
     }
@@ -169,13 +192,13 @@ impl Sink for Task {
         if !due.is_empty() {
             let mut connection = self.take_connection().await?;
             within(BATCH_TIMEOUT, self.positions.store(&mut connection, due, &self.tables.outdated)).await?;
-            self.connection = Some(connection);
+            self.return_connection(connection).await?;
         }
         Ok(offsets)
     }
 
     fn note(&self, partition: &TopicPartition) -> Option<String> {
-        self.positions.note(partition)
+        self.positions.note(partition).filter(|_| self.rules.settings.is_faithful)
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {
@@ -192,12 +215,22 @@ impl Sink for Task {
 impl Task {
     /// After a failure the caller drops it, which rolls its transaction back.
     async fn take_connection(&mut self) -> Result<Connection> {
-        if let Some(connection) = self.connection.take() {
-            return Ok(connection);
-        }
-        self.ledger = None;
-        self.tables.clear();
-        Connection::open(&self.url).await
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => {
+                self.ledger = None;
+                self.tables.clear();
+                Connection::open(&self.url).await?
+            }
+        };
+        within(BATCH_TIMEOUT, connection.limit_idleness(Some(self.idle_limit))).await?;
+        Ok(connection)
+    }
+
+    async fn return_connection(&mut self, mut connection: Connection) -> Result<()> {
+        within(BATCH_TIMEOUT, connection.limit_idleness(None)).await?;
+        self.connection = Some(connection);
+        Ok(())
     }
 
     async fn write(&mut self, connection: &mut Connection, records: &[SinkRecord], feedback: &mut Feedback) -> Result<()> {
@@ -255,7 +288,7 @@ impl Task {
         &mut self,
         connection: &mut Connection,
         records: &[SinkRecord],
-        orphans: &BTreeMap<usize, Target>,
+        orphans: &BTreeMap<usize, Option<Target>>,
     ) -> Result<(Vec<Planned>, Refused)> {
         let plan = self.bind_all(connection, records, orphans).await?;
         // The earlier values were given the form of a column's former type. After one integer for a text column, MySQL would read the
@@ -267,7 +300,7 @@ impl Task {
         &mut self,
         connection: &mut Connection,
         records: &[SinkRecord],
-        orphans: &BTreeMap<usize, Target>,
+        orphans: &BTreeMap<usize, Option<Target>>,
     ) -> Result<(Vec<Planned>, Refused)> {
         self.tables.begin_batch();
         let (mut planned, mut refused) = (Vec::<Planned>::new(), Refused::new());
@@ -287,13 +320,15 @@ impl Task {
                 Err(error) => drop(refused.insert(index, error)),
             }
         }
+        batch::excuse_deleted_rows(&mut planned);
         Ok((planned, refused))
     }
 
     /// `orphan` is the table of a tombstone.
-    async fn bind(&mut self, connection: &mut Connection, record: &SinkRecord, orphan: Option<&Target>) -> Result<Vec<Operation>> {
+    async fn bind(&mut self, connection: &mut Connection, record: &SinkRecord, orphan: Option<&Option<Target>>) -> Result<Vec<Operation>> {
         let operations = match orphan {
-            Some(target) => Vec::from_iter(self.rules.deletion(record, target.clone())?),
+            Some(None) => tombstones::check_unlocated(&record.record).map(|()| Vec::new())?,
+            Some(Some(target)) => Vec::from_iter(self.rules.deletion(record, target.clone())?),
             None => self.rules.operations(record)?,
         };
         let mut bound = Vec::new();
@@ -306,20 +341,46 @@ impl Task {
             let outcome = self.tables.bind(connection, &self.rules.settings, operation).await;
             let Some(operation) = outcome.map_err(|error| self.isolate(error))? else { continue };
             let topic = &record.record.topic;
+            if operation.action == Action::Truncate {
+                self.check_truncation(record, &operation)?;
+            }
             if let Some(other) = self.sharing.observe(topic, requested, &operation)?.filter(|_| self.rules.settings.has_implied_format) {
-                let remedy = "set collection.name.format to ${source} to keep them apart, or to ${source.table} to merge them";
-                let cause = format!("the rows of {other} and {topic} replace each other");
-                self.tables.outdated.add(&operation.target.unquoted(), &cause, Outlook::Needs(remedy.to_owned()));
+                return Err(Error::failed(format_args!(
+                    "the rows of {other} and {topic} would replace each other in {}; set collection.name.format to ${{source}} to keep them \
+                     apart, or to ${{source.table}} to merge them",
+                    operation.target
+                )));
             }
-            if operation.action == Action::Truncate && self.partitioned.contains(record.origin.topic()) {
-                UNORDERED_TRUNCATION.report_each(&operation.target.unquoted(), "op");
-            }
-            if !operation.is_defined && operation::is_snapshot_row(&record.record) {
-                self.tables.outdated.on_snapshot(&operation.target.unquoted());
+            if !operation.is_defined {
+                self.positions.on_written(&record.origin);
             }
             bound.push(operation);
         }
         Ok(bound)
+    }
+
+    fn check_truncation(&self, record: &SinkRecord, truncation: &Operation) -> Result<()> {
+        if self.partitioned.contains(record.origin.topic()) {
+            UNORDERED_TRUNCATION.check_in(&record.record.topic, "op")?;
+        }
+        if truncation.implied.is_some() && self.may_be_shared(record, &truncation.target) {
+            return Err(Error::data(format_args!(
+                "the truncation could remove the rows that other topics have written to {}; set truncate.enabled to true or false",
+                truncation.target
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether `table` may also have the rows of another topic than that of `record`.
+    fn may_be_shared(&self, record: &SinkRecord, table: &Target) -> bool {
+        let own = record.origin.topic();
+        let is_routed = *record.record.topic != *own;
+        let may_merge = |other: &String| {
+            let are_namesakes = other.rsplit('.').next().map(str::to_lowercase) == own.rsplit('.').next().map(str::to_lowercase);
+            self.rules.settings.format.may_merge(are_namesakes) || is_routed && are_namesakes
+        };
+        self.sharing.has_other_writer(table, &record.record.topic) || self.topics.iter().filter(|other| *other != own).any(may_merge)
     }
 
     /// A sink that tolerates errors would skip the record, so there a lock holds up the whole batch.

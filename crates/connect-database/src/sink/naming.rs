@@ -66,6 +66,16 @@ impl NameFormat {
         Ok(Self::Debezium(Target { namespace, table }))
     }
 
+    /// Whether it may give the records of two topics one table. `are_namesakes` tells that their last parts are equal.
+    pub(super) fn may_merge(&self, are_namesakes: bool) -> bool {
+        let text = match self {
+            Self::Debezium(format) => format.unquoted(),
+            Self::Confluent(format) => format.clone(),
+            Self::Source => return false,
+        };
+        !text.contains("${") || are_namesakes && !["${topic}", "${source.schema}", "${source.db}"].iter().any(|part| text.contains(part))
+    }
+
     /// Whether it has a variable that a tombstone lacks.
     pub(super) fn needs_source(&self) -> bool {
         let Self::Debezium(format) = self else { return matches!(self, Self::Source) };

@@ -1,35 +1,22 @@
 //! Decides what a record does to which table.
 
-use milena_connect_api::support::{Alteration, TableDefinition};
+use std::sync::Arc;
+
+use milena_connect_api::support::{Loss, TableDefinition, is_partial_row, unlogged_fields};
 use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct, Type, Value};
 
 use super::ledger::{Layout, Receipt};
 use super::naming::Target;
-use super::options::{KeyMode, Settings, Vendor};
+use super::options::{Choice, KeyMode, Settings, Vendor};
 use super::parameter::{Parameter, has_shape_attributes, is_spatial};
+use super::remedies;
 use super::sql::Dialect;
 use super::url::Url;
 
 const NEEDS_SCHEMAS: &str = "with JsonConverter, keep schemas.enable=true";
-const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for the sink");
-
-const SHADOWED: Alteration = Alteration {
-    change: "a field was dropped, because the key has another value under its name",
+const SHADOWED: Loss = Loss {
+    change: "the key has another value under this name, so the field would be dropped",
     remedy: "rename one of them with the transform ReplaceField",
-};
-const DELETE_IGNORED: Alteration =
-    Alteration { change: "a delete event was ignored, so its row stays", remedy: "set delete.enabled=true, which needs a record key" };
-const TRUNCATE_IGNORED: Alteration =
-    Alteration { change: "a truncate event was ignored, so the rows stay", remedy: "set truncate.enabled=true" };
-const UPDATE_INSERTED: Alteration =
-    Alteration { change: "an update event was inserted as another row", remedy: "set insert.mode=upsert, which needs a key" };
-const MAY_REPEAT: Alteration = Alteration {
-    change: "a table without a key gets a change twice if a crash repeats it",
-    remedy: "give the source's table a primary key, or set repair.enabled=true for capture",
-};
-pub(super) const BARE_SHAPE: Alteration = Alteration {
-    change: "a shape was written without its SRID or extensions",
-    remedy: "copy those fields to columns with the transform Flatten",
 };
 
 pub(super) struct Rules {
@@ -52,6 +39,15 @@ pub(super) enum Action {
     Truncate,
 }
 
+/// What becomes of an implied operation in a table that lacks the record's key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Implied {
+    /// It is inserted.
+    NewRow,
+    /// It is refused.
+    Change,
+}
+
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Operation {
     pub(super) target: Target,
@@ -60,8 +56,14 @@ pub(super) struct Operation {
     pub(super) cells: Vec<Cell>,
     /// The schema of the row as the record has it, with its logical types and defaults.
     pub(super) row: Option<Schema>,
-    /// The fields that have the placeholder of an unavailable value, and therefore no cell.
+    /// The fields whose values the record lacks, and which therefore have no cell.
     pub(super) unavailable: Vec<String>,
+    /// Whether a new row may lack those fields.
+    pub(super) may_be_incomplete: bool,
+    /// That of its record, for `inexact.fields`.
+    pub(super) topic: Arc<str>,
+    /// Set if no option has asked for its action.
+    pub(super) implied: Option<Implied>,
     /// Whether MySQL's upsert could match a row with another key.
     pub(super) may_collide: bool,
     /// Whether row security can hide its row.
@@ -98,6 +100,7 @@ struct Request<'a> {
     action: Action,
     row: Option<&'a Struct>,
     source: Option<&'a Struct>,
+    implied: Option<Implied>,
 }
 
 impl Rules {
@@ -108,14 +111,14 @@ impl Rules {
     /// `None` for a record that the options leave out, a heartbeat or DDL.
     pub(super) fn operation(&self, consumed: &SinkRecord) -> Result<Option<Operation>> {
         let record = &consumed.record;
-        let Some(Request { action, row, source }) = self.request(&record.value.value)? else { return Ok(None) };
+        let Some(Request { action, row, source, implied }) = self.request(record)? else { return Ok(None) };
         let target = match self.settings.format.target(&record.topic, source, self.catalog.as_deref())? {
             Some(target) => target,
             // A tombstone does not name its source table, so `Tombstones` looks for it.
             None if row.is_none() => return Ok(None),
             None => return Err(Error::data("the table name format needs a change event with that source field")),
         };
-        self.build(consumed, target, action, row)
+        self.build(consumed, target, action, row, implied)
     }
 
     /// A change of a table without a key removes its old row and inserts its new one. Any other record has at most one operation.
@@ -132,12 +135,11 @@ impl Rules {
         let mut operations = Vec::new();
         for (action, row) in [(Action::Remove, before), (Action::Insert, member(envelope, "after"))] {
             if row.is_some() {
-                operations.extend(self.build(consumed, target.clone(), action, row)?);
+                operations.extend(self.build(consumed, target.clone(), action, row, None)?);
             }
         }
-        match operations.last_mut().filter(|last| last.is_defined) {
-            Some(last) => last.receipt = Some(Receipt { table: target.unquoted(), offset: consumed.offset }),
-            None => MAY_REPEAT.report(Some(&target.unquoted()), ""),
+        if let Some(last) = operations.last_mut().filter(|last| last.is_defined) {
+            last.receipt = Some(Receipt { table: target.unquoted(), offset: consumed.offset });
         }
         Ok(operations)
     }
@@ -150,7 +152,7 @@ impl Rules {
     /// `None` unless the options let the sink follow it.
     pub(super) fn definition<'a>(&self, record: &'a Record) -> Option<TableDefinition<'a>> {
         let Settings { is_faithful, truncates, creates_tables, key_mode, .. } = self.settings;
-        let follows = is_faithful && truncates && creates_tables && key_mode == KeyMode::RecordKey;
+        let follows = is_faithful && truncates == Choice::Yes && creates_tables && key_mode == KeyMode::RecordKey;
         TableDefinition::of(record.value.schema.as_ref().filter(|_| follows)?)
     }
 
@@ -174,29 +176,43 @@ impl Rules {
 
     /// The operation of a tombstone whose table the caller has found.
     pub(super) fn deletion(&self, tombstone: &SinkRecord, target: Target) -> Result<Option<Operation>> {
-        self.build(tombstone, target, Action::Delete, None)
+        let Some(request) = self.request(&tombstone.record)? else { return Ok(None) };
+        self.build(tombstone, target, Action::Delete, None, request.implied)
     }
 
     /// `None` for any other record, including those for which [`operation`](Self::operation) returns an error.
     pub(super) fn event(&self, record: &Record) -> Option<Event> {
-        let request = self.request(&record.value.value).ok()??;
+        let request = self.request(record).ok()??;
         let target = self.settings.format.target(&record.topic, request.source, self.catalog.as_deref()).ok()??;
         Some(Event { target, action: request.action })
     }
 
-    fn build(&self, consumed: &SinkRecord, target: Target, action: Action, row: Option<&Struct>) -> Result<Option<Operation>> {
+    fn build(
+        &self,
+        consumed: &SinkRecord,
+        target: Target,
+        action: Action,
+        row: Option<&Struct>,
+        implied: Option<Implied>,
+    ) -> Result<Option<Operation>> {
         let record = &consumed.record;
-        let key = if action == Action::Truncate || self.is_keyless(record) { Vec::new() } else { self.key(consumed, row)? };
-        row.into_iter().for_each(|row| self.report_shadowed(&target, &key, row));
+        let key_mode = self.key_mode(record, implied);
+        let key = if action == Action::Truncate || self.is_keyless(record) { Vec::new() } else { self.key(consumed, key_mode, row)? };
+        let action = match implied {
+            Some(Implied::NewRow) if key.is_empty() => Action::Insert,
+            Some(Implied::Change) if key.is_empty() && action != Action::Truncate => {
+                return Err(remedies::keyless_change("the record has no key"));
+            }
+            _ => action,
+        };
+        row.into_iter().filter(|_| key_mode != KeyMode::RecordValue).try_for_each(|row| self.check_shadowed(&record.topic, &key, row))?;
         let fields = row.into_iter().flat_map(|row| row.schema().fields().iter().zip(row.values()));
         let fields =
             fields.filter(|(field, _)| key.iter().all(|cell| cell.column != field.name) && self.includes(&record.topic, &field.name));
-        let (unchanged, fields): (Vec<_>, Vec<_>) = fields.partition(|(_, value)| self.is_placeholder(value));
-        let cells = fields.into_iter().map(|(field, value)| {
-            let value =
-                row.filter(|_| self.settings.nulls_to_defaults).map_or(value, |row| REPLACED.or_default(row.schema(), field, value));
-            self.cell(&field.name, &field.schema, value, false)
-        });
+        let is_partial = is_partial_row(record) && !is_change_event(record) && action != Action::Insert;
+        let is_unavailable = |value: &Value| self.settings.placeholder.matches(value) || is_partial && *value == Value::Null;
+        let (unchanged, fields): (Vec<_>, Vec<_>) = fields.partition(|(_, value)| is_unavailable(value));
+        let cells = fields.into_iter().map(|(field, value)| self.cell(&field.name, &field.schema, value, false));
         let mut cells = cells.collect::<Result<Vec<_>>>()?;
         let action = match action {
             // Such an update has nothing to set.
@@ -208,72 +224,79 @@ impl Rules {
         if cells.is_empty() && action != Action::Truncate {
             return Err(Error::data("the record has no field to write"));
         }
-        let inexact = &self.settings.inexact;
         for cell in &mut cells {
-            cell.may_change = inexact.iter().any(|entry| entry == "*") || lists(inexact, &record.topic, &cell.column);
+            cell.may_change = Loss::is_accepted(&record.topic, &cell.column);
         }
-        let unavailable = unchanged.into_iter().map(|(field, _)| field.name.clone()).collect();
-        let row = row.map(|row| row.schema().clone());
-        Ok(Some(Operation { row, unavailable, is_defined: self.definition(record).is_some(), ..Operation::new(target, action, cells) }))
+        Ok(Some(Operation {
+            row: row.map(|row| row.schema().clone()),
+            unavailable: unchanged.into_iter().map(|(field, _)| field.name.clone()).collect(),
+            may_be_incomplete: is_partial,
+            topic: record.topic.clone(),
+            implied: implied.filter(|_| action != Action::Insert),
+            is_defined: self.definition(record).is_some(),
+            ..Operation::new(target, action, cells)
+        }))
     }
 
-    fn report_shadowed(&self, target: &Target, key: &[Cell], row: &Struct) {
-        for cell in key.iter().filter(|_| self.settings.key_mode != KeyMode::RecordValue) {
+    fn check_shadowed(&self, topic: &str, key: &[Cell], row: &Struct) -> Result<()> {
+        for cell in key {
             let Some((name, Some(schema), value)) = members(row).find(|(name, ..)| *name == cell.column) else { continue };
             let differs = |own: Cell| own.value != cell.value && own.value.text() != cell.value.text();
             if *value != Value::Null && self.cell(name, schema, value, true).is_ok_and(differs) {
-                SHADOWED.report(Some(&target.unquoted()), name);
+                SHADOWED.check_in(topic, name).map_err(|error| error.context(format_args!("field {name}")))?;
             }
         }
+        Ok(())
     }
 
     /// Takes a plain struct or, for Debezium's sink, a change event.
-    fn request<'a>(&self, value: &'a Value) -> Result<Option<Request<'a>>> {
-        let Settings { vendor, write, deletes, truncates, .. } = self.settings;
-        let request = match (value, vendor) {
-            (Value::Null, Vendor::Confluent) if !deletes => {
+    fn request<'a>(&self, record: &'a Record) -> Result<Option<Request<'a>>> {
+        let Settings { vendor, write, implies_upserts, deletes, truncates, key_mode, .. } = self.settings;
+        let removal = |action, choice, source| {
+            let implied = (choice == Choice::Implied).then_some(Implied::Change);
+            (choice != Choice::No).then_some(Request { action, row: None, source, implied })
+        };
+        Ok(match (&record.value.value, vendor) {
+            (Value::Null, Vendor::Confluent) if deletes == Choice::No => {
                 return Err(Error::data(
                     "the record is a tombstone; set delete.enabled=true, or drop tombstones with the transform Filter",
                 ));
             }
-            (Value::Null, _) => Request { action: Action::Delete, row: None, source: None },
-            (Value::Struct(event), Vendor::Debezium) if name(event).ends_with(".Envelope") => {
-                let (action, row) = match (event.get("op"), member(event, "after")) {
-                    (Some(Value::String(op)), _) if op == "d" => (Action::Delete, None),
-                    (Some(Value::String(op)), _) if op == "t" => (Action::Truncate, None),
-                    (_, Some(after)) => (write, Some(after)),
-                    (_, None) => return Err(Error::data("the change event has no `after`")),
-                };
-                self.report_unapplied(event);
-                Request { action, row, source: member(event, "source") }
+            (Value::Null, _) => {
+                let is_captured = record.key.schema.as_ref().and_then(Schema::name).is_some_and(|name| name.ends_with(".Key"));
+                let is_keyed = key_mode == KeyMode::RecordKey && write != Action::Insert;
+                let names_row = record.key.value != Value::Null && (is_captured || is_keyed);
+                removal(Action::Delete, deletes, None).filter(|_| deletes == Choice::Yes || names_row)
             }
-            (Value::Struct(value), Vendor::Debezium) if name(value).starts_with("io.debezium.connector.") => return Ok(None),
-            (Value::Struct(row), _) => Request { action: write, row: Some(row), source: None },
+            (Value::Struct(event), Vendor::Debezium) if name(event).ends_with(".Envelope") => {
+                let (source, row) = (member(event, "source"), member(event, "after"));
+                match if let Some(Value::String(op)) = event.get("op") { op.as_str() } else { "" } {
+                    "d" => removal(Action::Delete, deletes, source),
+                    "t" => removal(Action::Truncate, truncates, source),
+                    _ if row.is_none() => return Err(Error::data("the change event has no `after`")),
+                    "u" if implies_upserts => Some(Request { action: Action::Upsert, row, source, implied: Some(Implied::Change) }),
+                    _ if implies_upserts => Some(Request { action: Action::Upsert, row, source, implied: Some(Implied::NewRow) }),
+                    _ => Some(Request { action: write, row, source, implied: None }),
+                }
+            }
+            (Value::Struct(value), Vendor::Debezium) if name(value).starts_with("io.debezium.connector.") => None,
+            (Value::Struct(row), _) => Some(Request { action: write, row: Some(row), source: None, implied: None }),
             (other, _) => {
                 return Err(Error::data(format_args!("expected a struct with a schema, found {}; {NEEDS_SCHEMAS}", other.type_name())));
             }
-        };
-        let is_disabled = request.action == Action::Delete && !deletes || request.action == Action::Truncate && !truncates;
-        Ok((!is_disabled).then_some(request))
+        })
     }
 
-    /// Reports a change event after which the options leave the table different from its source.
-    fn report_unapplied(&self, event: &Struct) {
-        let Some(Value::String(op)) = event.get("op") else { return };
-        let alteration = match op.as_str() {
-            "d" if !self.settings.deletes => DELETE_IGNORED,
-            "t" if !self.settings.truncates => TRUNCATE_IGNORED,
-            "u" if self.settings.write == Action::Insert => UPDATE_INSERTED,
-            _ => return,
-        };
-        alteration.report(Some(name(event)), "op");
+    fn key_mode(&self, record: &Record, implied: Option<Implied>) -> KeyMode {
+        let has_implied_key = implied.is_some() && self.settings.implies_key && matches!(record.key.value, Value::Struct(_));
+        if has_implied_key { KeyMode::RecordKey } else { self.settings.key_mode }
     }
 
-    fn key(&self, consumed: &SinkRecord, row: Option<&Struct>) -> Result<Vec<Cell>> {
+    fn key(&self, consumed: &SinkRecord, mode: KeyMode, row: Option<&Struct>) -> Result<Vec<Cell>> {
         let (names, record) = (&self.settings.key_fields, &consumed.record);
         let (mode_option, fields_option) = self.settings.vendor.key_options();
         let coordinates;
-        let candidates: Vec<(&str, Option<&Schema>, &Value)> = match (self.settings.key_mode, &record.key.value, &names[..]) {
+        let candidates: Vec<(&str, Option<&Schema>, &Value)> = match (mode, &record.key.value, &names[..]) {
             (KeyMode::None, ..) => return Ok(Vec::new()),
             (KeyMode::Kafka, ..) => {
                 coordinates = [
@@ -284,6 +307,7 @@ impl Rules {
                 names.iter().zip(&coordinates).map(|(name, data)| (name.as_str(), data.schema.as_ref(), &data.value)).collect()
             }
             (KeyMode::RecordHeader, ..) => record.headers.iter().map(|it| (&*it.name, it.value.schema.as_ref(), &it.value.value)).collect(),
+            (KeyMode::RecordValue, ..) if row.is_none() => removed_fields(record, names)?,
             (KeyMode::RecordValue, ..) => row.into_iter().flat_map(members).collect(),
             (KeyMode::RecordKey, Value::Struct(key), _) => members(key).collect(),
             (KeyMode::RecordKey, Value::Null, _) if is_change_event(record) => {
@@ -324,15 +348,6 @@ impl Rules {
     pub(super) fn includes(&self, topic: &str, field: &str) -> bool {
         self.settings.includes(topic, field)
     }
-
-    fn is_placeholder(&self, value: &Value) -> bool {
-        match value {
-            Value::String(text) => *text == self.settings.placeholder,
-            Value::Bytes(bytes) => bytes == self.settings.placeholder.as_bytes(),
-            Value::Array(items) => matches!(&items[..], [item] if self.is_placeholder(item)),
-            _ => false,
-        }
-    }
 }
 
 impl Operation {
@@ -343,6 +358,9 @@ impl Operation {
             cells,
             row: None,
             unavailable: Vec::new(),
+            may_be_incomplete: false,
+            topic: Arc::default(),
+            implied: None,
             may_collide: false,
             is_filtered: false,
             identities: Vec::new(),
@@ -390,13 +408,16 @@ pub(super) fn is_change_event(record: &Record) -> bool {
     matches!(&record.value.value, Value::Struct(event) if name(event).ends_with(".Envelope"))
 }
 
-pub(super) fn is_snapshot_row(record: &Record) -> bool {
-    is_change_event(record)
-        && matches!(&record.value.value, Value::Struct(event) if matches!(event.get("op"), Some(Value::String(op)) if op == "r"))
-}
-
-pub(super) fn lists(entries: &[String], topic: &str, field: &str) -> bool {
-    entries.iter().any(|entry| *entry == field || entry.split_once(':') == Some((topic, field)))
+/// Where a delete or a tombstone has the fields `names`: in its key, or in the logged part of its old row.
+fn removed_fields<'a>(record: &'a Record, names: &[String]) -> Result<Vec<(&'a str, Option<&'a Schema>, &'a Value)>> {
+    let unlogged = unlogged_fields(record)?;
+    let key = if let Value::Struct(key) = &record.key.value { Some(key) } else { None };
+    let before = if let Value::Struct(event) = &record.value.value { member(event, "before") } else { None };
+    let has_names = |row: &&Struct| !names.is_empty() && names.iter().all(|name| row.get(name).is_some());
+    let row = key.filter(has_names).or(before.filter(has_names).filter(|_| !names.iter().any(|name| unlogged.contains(name))));
+    let missing =
+        || Error::data("the delete lacks the fields of primary.key.fields; set primary.key.mode=record_key, or delete.enabled=false");
+    Ok(members(row.ok_or_else(|| missing().recurring())?).collect())
 }
 
 fn name(value: &Struct) -> &str {

@@ -1,6 +1,6 @@
 //! The options of Debezium's and Confluent's JDBC sinks, and the settings that either set of names yields.
 
-use milena_connect_api::support::ForeignOption;
+use milena_connect_api::support::{ForeignOption, Placeholder, lists_field};
 use milena_connect_api::{Config, Error, Key, Kind, Problem, Result};
 
 use super::naming::{Case, NameFormat};
@@ -10,19 +10,10 @@ use crate::zone::Zone;
 
 const URL: Key = Key::required("connection.url", Kind::Password, "A jdbc:postgresql, jdbc:mysql or jdbc:mariadb URL.");
 const PASSWORD: Key = Key::optional("connection.password", Kind::Password, "The user's password.");
-const INSERT_MODE: Key =
-    Key::with_default("insert.mode", Kind::Choice(&["insert", "upsert", "update"]), "insert", "The statement that writes a row.");
-const DELETE: Key = Key::with_default("delete.enabled", Kind::Boolean, "false", "Whether deletes and tombstones delete rows.");
+const INSERT_MODES: Kind = Kind::Choice(&["insert", "upsert", "update"]);
+const DELETE: &str = "delete.enabled";
 const WIDEN: Key =
     Key::with_default("widen.columns", Kind::Boolean, "false", "Whether a column gets a wider type for a value that it cannot hold.");
-const INEXACT: Key =
-    Key::optional("inexact.fields", Kind::List, "The fields whose values the database may round or cut, each as field, topic:field or *.");
-const EXACT_NOTATION: Key = Key::with_default(
-    "exact.notation",
-    Kind::Boolean,
-    "false",
-    "Whether to refuse a value that its column would store in another notation, or that the database would have to interpret.",
-);
 const KEY_MODES: &[&str] = &["none", "kafka", "record_key", "record_value", "record_header"];
 const KAFKA_KEY: [&str; 3] = ["__connect_topic", "__connect_partition", "__connect_offset"];
 
@@ -31,11 +22,19 @@ const DEBEZIUM: &[Key] = &[
     Key::optional("connection.username", Kind::String, "The user to log in as."),
     PASSWORD,
     crate::faithful::KEY,
-    INSERT_MODE,
-    Key::with_default("primary.key.mode", Kind::Choice(KEY_MODES), "none", "Where a row's key is."),
+    Key::optional(
+        "insert.mode",
+        INSERT_MODES,
+        "The statement that writes a row. By default a change event is upserted, and any other row inserted.",
+    ),
+    Key::optional(
+        "primary.key.mode",
+        Kind::Choice(KEY_MODES),
+        "Where a row's key is. By default only a change event has one, its record key.",
+    ),
     Key::optional("primary.key.fields", Kind::List, "The key's fields. The default is all fields of the record key."),
-    DELETE,
-    Key::with_default("truncate.enabled", Kind::Boolean, "false", "Whether a truncate event deletes all rows."),
+    Key::optional(DELETE, Kind::Boolean, "Whether deletes and tombstones delete rows. By default they do, unless insert.mode is insert."),
+    Key::optional("truncate.enabled", Kind::Boolean, "Whether a truncate event deletes all rows. The default is the same."),
     Key::with_default("schema.evolution", Kind::Choice(&["none", "basic"]), "none", "Whether missing tables and columns are created."),
     Key::optional("collection.name.format", Kind::String, "The table's name, with ${topic} or ${source.table}. The default is ${topic}."),
     Key::optional("table.name.format", Kind::String, "An older name of collection.name.format."),
@@ -46,18 +45,16 @@ const DEBEZIUM: &[Key] = &[
     Key::with_default("database.time_zone", Kind::String, "UTC", "An older name of use.time.zone."),
     PLACEHOLDER,
     WIDEN,
-    EXACT_NOTATION,
-    INEXACT,
 ];
 
 const CONFLUENT: &[Key] = &[
     URL,
     Key::optional("connection.user", Kind::String, "The user to log in as."),
     PASSWORD,
-    INSERT_MODE,
+    Key::with_default("insert.mode", INSERT_MODES, "insert", "The statement that writes a row."),
     Key::with_default("pk.mode", Kind::Choice(KEY_MODES.split_at(4).0), "none", "Where a row's key is."),
     Key::optional("pk.fields", Kind::List, "The key's fields. The default is all fields of the record key or value."),
-    DELETE,
+    Key::with_default(DELETE, Kind::Boolean, "false", "Whether tombstones delete rows."),
     Key::with_default("auto.create", Kind::Boolean, "false", "Whether missing tables are created."),
     Key::with_default("auto.evolve", Kind::Boolean, "false", "Whether missing columns are added."),
     Key::optional("table.name.format", Kind::String, "The table's name. The default is ${topic}."),
@@ -69,11 +66,9 @@ const CONFLUENT: &[Key] = &[
     ),
     Key::with_default("db.timezone", Kind::String, "UTC", "The time zone of the columns that have none."),
     Key::optional("fields.whitelist", Kind::List, "The fields to write, besides the key."),
-    Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null is written as its field's default."),
+    Key::with_default("replace.null.with.default", Kind::Boolean, "false", "Whether a null is written as its field's default."),
     PLACEHOLDER,
     WIDEN,
-    EXACT_NOTATION,
-    INEXACT,
 ];
 
 pub(crate) const UTC: &[&str] = &["UTC", "GMT", "Etc/UTC", "Etc/GMT", "Z", "+00:00"];
@@ -83,6 +78,7 @@ const RETRIES: &str = "an outage is retried without limit";
 const ONE_CONNECTION: &str = "each task has one connection";
 const OTHER_DATABASE: &str = "it applies to another database";
 const JAVA_NAMING: &str = "Java classes cannot be loaded; use collection.name.format, or the transforms RegexRouter and ReplaceField";
+const EXACT_NOTATION: ForeignOption = ForeignOption::harmless("exact.notation", "only inexact.fields lets a value change its notation");
 const TABLE_NAMING: &[&str] =
     &["io.debezium.sink.naming.DefaultCollectionNamingStrategy", "io.debezium.connector.jdbc.naming.DefaultTableNamingStrategy"];
 
@@ -101,6 +97,7 @@ const DEBEZIUM_FOREIGN: &[ForeignOption] = &[
     ForeignOption::only("dialect.postgres.postgis.schema", &["public"], "geometries are written as well-known binary; remove the option"),
     ForeignOption::harmless("dialect.postgres.unnest.insert.enabled", "a statement always has several rows"),
     ForeignOption::harmless("dialect.sqlserver.*", OTHER_DATABASE),
+    EXACT_NOTATION,
     ForeignOption::harmless("flush.max.retries", RETRIES),
     ForeignOption::harmless("flush.retry.delay.ms", RETRIES),
     ForeignOption::harmless("hibernate.c3p0.*", ONE_CONNECTION),
@@ -121,6 +118,7 @@ const CONFLUENT_FOREIGN: &[ForeignOption] = &[
     ForeignOption::only("date.calendar.system", &["PROLEPTIC_GREGORIAN"], "dates before 1582 are Gregorian too; remove the option"),
     ForeignOption::harmless("date.timezone", "a date is written as the record has it"),
     ForeignOption::only("dialect.name", &["PostgreSqlDatabaseDialect", "MySqlDatabaseDialect"], "the URL names the database; remove it"),
+    EXACT_NOTATION,
     ForeignOption::only(
         "jdbc.credentials.provider.class",
         &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"],
@@ -153,28 +151,39 @@ pub(super) enum KeyMode {
     RecordHeader,
 }
 
+/// Whether the sink applies an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Choice {
+    Yes,
+    No,
+    /// No option says it, so it does, in a table that has the record's key.
+    Implied,
+}
+
 pub(crate) struct Settings {
     pub(super) vendor: Vendor,
     pub(super) is_faithful: bool,
     /// Whether `faithful.copy` has chosen the name format, which leaves out the schema.
     pub(super) has_implied_format: bool,
     pub(super) write: Action,
+    /// Whether a change event is upserted although `write` inserts.
+    pub(super) implies_upserts: bool,
     pub(super) key_mode: KeyMode,
+    /// Whether a change event has its record key although `key_mode` has none.
+    pub(super) implies_key: bool,
     pub(super) key_fields: Vec<String>,
-    pub(super) deletes: bool,
-    pub(super) truncates: bool,
+    pub(super) deletes: Choice,
+    pub(super) truncates: Choice,
     pub(super) creates_tables: bool,
     pub(super) adds_columns: bool,
     pub(super) widens_columns: bool,
-    pub(super) needs_exact_notation: bool,
     pub(super) format: NameFormat,
     pub(super) case: Case,
     /// Entries are `field` or `topic:field`.
     pub(super) included: Vec<String>,
     pub(super) excluded: Vec<String>,
-    pub(super) inexact: Vec<String>,
     pub(super) nulls_to_defaults: bool,
-    pub(super) placeholder: String,
+    pub(super) placeholder: Placeholder,
     /// That of the columns without one.
     pub(super) zone: Zone,
 }
@@ -197,12 +206,16 @@ impl Vendor {
 
     pub(super) fn problems(self, config: &Config) -> Vec<Problem> {
         let (mode, fields) = self.key_options();
-        let (has_key, count) = (!config.is(mode, "none"), config.list(fields).len());
+        let (has_key, count) = (config.get(mode).is_some() && !config.is(mode, "none"), config.list(fields).len());
         let is_debezium = self == Self::Debezium;
         let has_both_lists = config.get("field.include.list").and(config.get("field.exclude.list")).is_some();
         let checks = [
-            ("insert.mode", !has_key && !config.is("insert.mode", "insert"), format!("insert.mode=upsert or update needs a {mode}")),
-            (DELETE.name, config.flag(DELETE.name) && !config.is(mode, "record_key"), format!("delete.enabled needs {mode}=record_key")),
+            (
+                "insert.mode",
+                !has_key && config.get("insert.mode").is_some() && !config.is("insert.mode", "insert"),
+                format!("insert.mode=upsert or update needs a {mode}"),
+            ),
+            (DELETE, config.flag(DELETE) && !config.is(mode, "record_key"), format!("delete.enabled needs {mode}=record_key")),
             (fields, is_debezium && count > 0 && !has_key, format!("{fields} needs a {mode}")),
             (
                 fields,
@@ -237,7 +250,7 @@ impl Settings {
 
     /// Whether the sink writes `field` of the records of `topic`.
     pub(crate) fn includes(&self, topic: &str, field: &str) -> bool {
-        let lists = |entries| super::operation::lists(entries, topic, field);
+        let lists = |entries| lists_field(entries, topic, field);
         (self.included.is_empty() || lists(&self.included)) && !lists(&self.excluded)
     }
 
@@ -250,7 +263,16 @@ impl Settings {
         let writes = [("upsert", Action::Upsert), ("update", Action::Update)];
         let evolves = config.is("schema.evolution", "basic");
         let is_faithful = vendor.choose(config.flag(crate::faithful::KEY.name), false);
+        // With the coordinates of a record as its key, the table is a log of events.
+        let is_log = config.is("insert.mode", "insert") || key_mode == KeyMode::Kafka;
+        let choice = |option| match config.get(option) {
+            Some(_) if config.flag(option) => Choice::Yes,
+            None if !is_log => Choice::Implied,
+            Some(_) | None => Choice::No,
+        };
         Ok(Self {
+            implies_upserts: config.get("insert.mode").is_none() && !is_log,
+            implies_key: config.get(mode).is_none() && !is_log,
             vendor,
             is_faithful,
             has_implied_format: is_faithful
@@ -262,19 +284,17 @@ impl Settings {
                 names if names.is_empty() && key_mode == KeyMode::Kafka => KAFKA_KEY.map(str::to_owned).into(),
                 names => names,
             },
-            deletes: config.flag(DELETE.name),
-            truncates: vendor.choose(config.flag("truncate.enabled"), false),
+            deletes: choice(DELETE),
+            truncates: vendor.choose(choice("truncate.enabled"), Choice::No),
             creates_tables: vendor.choose(evolves, config.flag("auto.create")),
             adds_columns: vendor.choose(evolves, config.flag("auto.evolve")),
             widens_columns: config.flag(WIDEN.name),
-            needs_exact_notation: config.flag(EXACT_NOTATION.name),
             format: NameFormat::new(vendor, config)?,
             case: Case::new(vendor, config),
             included: list(vendor.choose("field.include.list", "fields.whitelist")),
             excluded: vendor.choose(list("field.exclude.list"), Vec::new()),
-            inexact: list(INEXACT.name),
             nulls_to_defaults: vendor.choose(false, config.flag("replace.null.with.default")),
-            placeholder: config.string(PLACEHOLDER.name)?.to_owned(),
+            placeholder: Placeholder::new(config.string(PLACEHOLDER.name)?),
             zone: vendor.zone(config)?,
         })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
-use milena_connect_api::support::{Alteration, OutdatedTable, Outlook, SourceMetrics, SourceSample};
+use milena_connect_api::support::{OutdatedTable, Outlook, SourceMetrics, SourceSample};
 use milena_support::lock;
 
 #[derive(Default)]
@@ -12,24 +12,11 @@ pub(super) struct Outdated(Mutex<BTreeMap<String, Finding>>);
 struct Finding {
     cause: String,
     outlook: Outlook,
-    /// Whether it only lacks the values of a new column.
-    is_unfilled: bool,
 }
 
 impl Outdated {
     pub(super) fn add(&self, table: &str, cause: &str, outlook: Outlook) {
-        self.tables().insert(table.to_owned(), Finding { cause: cause.to_owned(), outlook, is_unfilled: false });
-    }
-
-    /// For a new column whose values the earlier rows may lack.
-    pub(super) fn add_column(&self, table: &str, column: &str, alteration: Alteration) {
-        let cause = format!("column {column}: {}", alteration.change);
-        self.tables().insert(table.to_owned(), Finding { cause, outlook: Outlook::Needs(alteration.remedy.to_owned()), is_unfilled: true });
-    }
-
-    /// A snapshot fills such a column.
-    pub(super) fn on_snapshot(&self, table: &str) {
-        self.tables().retain(|other, finding| other != table || !finding.is_unfilled);
+        self.tables().insert(table.to_owned(), Finding { cause: cause.to_owned(), outlook });
     }
 
     pub(super) fn remove(&self, table: &str) {

@@ -3,7 +3,7 @@
 //! After a table has committed records, their offset goes to its entry in the ledger, and then to the note of the group's offset. An entry
 //! that is behind its note has therefore lost commits. It stays behind, as the evidence, until the table is replaced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use milena_connect_api::support::{Assignment, Outlook};
 use milena_connect_api::{Result, SinkOffsets, TopicPartition};
@@ -13,6 +13,8 @@ use super::ledger;
 use super::outdated::Outdated;
 
 const NOTE_PREFIX: &str = "written:";
+/// The note of a partition none of whose records has reached a table.
+const UNWRITTEN: &str = "unwritten";
 
 #[derive(Default)]
 pub(super) struct Positions {
@@ -20,6 +22,8 @@ pub(super) struct Positions {
     tables: BTreeMap<TopicPartition, String>,
     /// The last offsets that the ledger is known to have had.
     known: SinkOffsets,
+    /// The partitions whose records the sink has written without the ledger.
+    unledgered: BTreeSet<TopicPartition>,
 }
 
 /// The offset that the ledger had when the group's was committed. Release 0.6.0 noted none.
@@ -30,12 +34,28 @@ pub(crate) fn noted(assignment: &Assignment) -> Option<i64> {
 impl Positions {
     pub(super) fn assign(&mut self, assignment: &Assignment) {
         self.forget(&assignment.partition);
+        if assignment.committed > Some(0) && assignment.note.is_none() {
+            self.on_written(&assignment.partition);
+        }
         self.known.extend(noted(assignment).map(|offset| (assignment.partition.clone(), offset)));
     }
 
     pub(super) fn forget(&mut self, partition: &TopicPartition) {
         self.tables.remove(partition);
         self.known.remove(partition);
+        self.unledgered.remove(partition);
+    }
+
+    /// A record without a definition is about to be written.
+    pub(super) fn on_written(&mut self, partition: &TopicPartition) {
+        if !self.unledgered.contains(partition) {
+            self.unledgered.insert(partition.clone());
+        }
+    }
+
+    /// Whether the table of `partition` is the sink's own, although the ledger lacks it.
+    pub(super) fn has_written(&self, partition: &TopicPartition) -> bool {
+        self.unledgered.contains(partition)
     }
 
     pub(super) fn follow(&mut self, partition: &TopicPartition, table: &str) {
@@ -46,7 +66,8 @@ impl Positions {
     }
 
     pub(super) fn note(&self, partition: &TopicPartition) -> Option<String> {
-        self.known.get(partition).map(|offset| format!("{NOTE_PREFIX}{offset}"))
+        let written = self.known.get(partition).map(|offset| format!("{NOTE_PREFIX}{offset}"));
+        written.or_else(|| (!self.has_written(partition)).then(|| UNWRITTEN.to_owned()))
     }
 
     /// Those of the `written` offsets that the ledger lacks.

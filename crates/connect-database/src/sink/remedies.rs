@@ -103,6 +103,14 @@ pub(super) fn missing_key(operation: &Operation) -> Error {
     Error::data(message).recurring().with_violation(Violation::MissingKey)
 }
 
+/// For an update, delete or truncation that no option has asked for, in a table whose rows it cannot be sure to identify.
+pub(super) fn keyless_change(cause: &str) -> Error {
+    let remedy = "set insert.mode=insert to keep appending events, or give both tables a primary key, or set faithful.copy=true";
+    Error::data(format_args!("{cause}, so the sink does not update or delete rows; {remedy}"))
+        .recurring()
+        .with_violation(Violation::MissingKey)
+}
+
 pub(super) fn is_missing_key(error: &Error) -> bool {
     error.violation() == Some(Violation::MissingKey)
 }

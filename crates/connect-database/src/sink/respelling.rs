@@ -1,7 +1,6 @@
-//! The values that a column stores in another notation than their record has, or has to guess. Stored connectors rely on it, so it is reported
-//! unless `exact.notation` refuses it.
+//! The values that a column would store in another notation than their record has, or would have to guess.
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Schema, Type};
 
 use super::column::{Capacity, Column, ColumnKind};
@@ -9,24 +8,22 @@ use super::exact::Number;
 use super::parameter::Parameter;
 use crate::capture::mapping::names;
 
-const HEXADECIMAL: Alteration = Alteration { change: "bytes were stored as hexadecimal text", remedy: "give the column the type bytea" };
-const WITHOUT_ZONE: Alteration =
-    Alteration { change: "a timestamp was stored as text in UTC, without its zone", remedy: "give the column a timestamp type" };
-const RESPELLED_NUMBER: Alteration = Alteration {
-    change: "text that is no plain number was stored as one; for a key, two records can then have the same row",
-    remedy: "give the column a text type",
+const HEXADECIMAL: Loss = Loss { change: "bytes would be stored as hexadecimal text", remedy: "give the column the type bytea" };
+const WITHOUT_ZONE: Loss =
+    Loss { change: "a timestamp would be stored as text in UTC, without its zone", remedy: "give the column a timestamp type" };
+const RESPELLED_NUMBER: Loss =
+    Loss { change: "text that is no plain number would be stored as one", remedy: "give the column a text type" };
+const GUESSED_TIME: Loss = Loss {
+    change: "the database would interpret text that is no plain date or time in ISO 8601",
+    remedy: "convert the field with TimestampConverter or give the column a text type",
 };
-const GUESSED_TIME: Alteration = Alteration {
-    change: "the database has interpreted text that is no plain date or time in ISO 8601",
-    remedy: "convert the field with TimestampConverter, or give the column a text type",
-};
-const NUMBERED: Alteration = Alteration {
-    change: "a null became the next AUTO_INCREMENT number",
+const NUMBERED: Loss = Loss {
+    change: "a null would become the next AUTO_INCREMENT number",
     remedy: "exclude the field if the database is to number the rows",
 };
 
 impl Column {
-    pub(super) fn respelling(&self, schema: &Schema, value: &Parameter) -> Option<Alteration> {
+    pub(super) fn respelling(&self, schema: &Schema, value: &Parameter) -> Option<Loss> {
         match (value, &self.capacity) {
             (Parameter::Bytes(_), Capacity::Text { .. } | Capacity::ShortText { .. }) if self.kind != ColumnKind::MySqlText => {
                 Some(HEXADECIMAL)

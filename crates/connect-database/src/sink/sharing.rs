@@ -23,9 +23,14 @@ struct Writer {
 }
 
 impl Sharing {
+    /// Whether another topic than `topic` has been seen to write `table`.
+    pub(super) fn has_other_writer(&self, table: &Target, topic: &str) -> bool {
+        self.0.get(table).is_some_and(|first| first.is_reported || first.topic != topic)
+    }
+
     /// `requested` is the name that the format gave for the record. `operation` has the name that its table has in the database.
     ///
-    /// Returns the other topic when it first finds that the table has two.
+    /// Returns the table's first topic, if that is another one.
     pub(super) fn observe(&mut self, topic: &str, requested: Target, operation: &Operation) -> Result<Option<String>> {
         if operation.action == Action::Insert {
             return Ok(None);
@@ -45,8 +50,7 @@ impl Sharing {
             first.is_reported = true;
             let topics = [first.topic.as_str(), topic];
             tracing::warn!(table = %operation.target, ?topics, remedy = REMEDY, "sink_table_shared");
-            return Ok(Some(first.topic.clone()));
         }
-        Ok(None)
+        Ok((first.topic != topic).then(|| first.topic.clone()))
     }
 }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_connect_api::support::{Alteration, EarlierValue, Outlook};
+use milena_connect_api::support::{EarlierValue, Loss, Outlook};
 use milena_connect_api::{Error, ErrorKind, Result, Schema};
 
-pub(super) use self::replacement::require_empty;
+pub(super) use self::replacement::require_replaceable;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 pub(crate) use self::search_index::drop_search_index;
 pub(crate) use self::staging::{discard_stage, stage_of};
@@ -22,11 +22,11 @@ use super::connection::{Connection, no_data_error};
 use super::defaults::NewColumn;
 use super::locks;
 use super::naming::{Case, NameFormat, Target};
-use super::operation::{Action, BARE_SHAPE, Cell, Operation};
+use super::operation::{Action, Cell, Implied, Operation};
 use super::options::Settings;
 use super::outdated::Outdated;
 use super::parameter::Parameter;
-use super::remedies::{REPLACED_KEY, missing_key};
+use super::remedies::{REPLACED_KEY, keyless_change, missing_key};
 use super::sql::Dialect;
 use super::widening::wider_type;
 use crate::zone::Zone;
@@ -35,13 +35,9 @@ use crate::zone::Zone;
 const MAX_DDL_ATTEMPTS: usize = 8;
 /// After this time, a table is described again, because its owner may have narrowed a column.
 const MAX_DESCRIPTION_AGE: Duration = Duration::from_secs(5);
-const INEXACT: Alteration =
-    Alteration { change: "the database converted a value that its column cannot hold", remedy: "change the type of the column" };
-const ROUNDED_FRACTION: Alteration =
-    Alteration { change: "a fraction of a second was rounded to the digits of its column", remedy: "give the column more digits" };
-const WIDENED_FLOATS: Alteration = Alteration {
-    change: "widening kept the binary values of the stored floats, so that 0.1 is now shown as 0.10000000149011612",
-    remedy: "copy the rows again into an empty table whose column is a double",
+const BARE_SHAPE: Loss = Loss {
+    change: "the shape would be written without its SRID or extensions",
+    remedy: "copy those fields to columns with the transform Flatten",
 };
 
 #[derive(Default)]
@@ -66,6 +62,8 @@ struct Table {
     has_changed: bool,
     /// Whether new columns get lower-case names.
     folds: bool,
+    /// Whether it has a unique index on each of the record keys so far. The empty one stands for any.
+    known_keys: BTreeMap<Vec<String>, bool>,
 }
 
 impl Tables {
@@ -109,6 +107,14 @@ impl Tables {
             self.indexed.insert(operation.target.clone());
         }
         operation.target.clone_from(&table.name);
+        if let Some(implied) = operation.implied
+            && !table.has_key_of(connection, &operation).await?
+        {
+            if implied == Implied::Change {
+                return Err(keyless_change(&format!("{} has no unique index on the record's key", table.name)));
+            }
+            operation.action = Action::Insert;
+        }
         operation.may_collide = table.may_collide(&operation)?;
         operation.is_filtered = table.is_filtered;
         if operation.action == Action::Truncate {
@@ -123,7 +129,7 @@ impl Tables {
             if settings.widens_columns && !cell.may_change {
                 table.widen(connection, cell, wait).await?;
             }
-            table.bind(settings, cell)?;
+            table.bind(settings, &operation.topic, cell)?;
         }
         Ok(Some(operation))
     }
@@ -132,7 +138,17 @@ impl Tables {
 impl Table {
     fn new(name: Target, description: Description, folds: bool) -> Self {
         let Description { columns, keys, is_filtered } = description;
-        Self { name, columns, keys, is_filtered, described_at: Instant::now(), is_fresh: true, has_changed: false, folds }
+        Self {
+            name,
+            columns,
+            keys,
+            is_filtered,
+            described_at: Instant::now(),
+            is_fresh: true,
+            has_changed: false,
+            folds,
+            known_keys: BTreeMap::new(),
+        }
     }
 
     async fn find(connection: &mut Connection, settings: &Settings, target: &Target) -> Result<Self> {
@@ -185,6 +201,19 @@ impl Table {
         operation.cells.iter().all(|cell| self.column(&cell.column).is_some_and(|column| column.holds(&cell.schema, &cell.value)))
     }
 
+    async fn has_key_of(&mut self, connection: &mut Connection, operation: &Operation) -> Result<bool> {
+        let key = Vec::from_iter(operation.key().map(|cell| cell.column.clone()));
+        if !self.known_keys.contains_key(&key) {
+            let has_key = if key.is_empty() {
+                connection.has_unique_index(&self.name).await?
+            } else {
+                connection.can_upsert(&self.name, &key).await?
+            };
+            self.known_keys.insert(key.clone(), has_key);
+        }
+        Ok(self.known_keys[&key])
+    }
+
     /// A table with the source's own schema computes the same values.
     fn leave_generated_columns(&self, operation: &mut Operation) {
         if self.columns.iter().all(|column| column.generation == Generation::None) {
@@ -217,7 +246,7 @@ impl Table {
     }
 
     /// Gives `cell` the name of its column. It is a data error if the column would change the value.
-    fn bind(&self, settings: &Settings, cell: &mut Cell) -> Result<()> {
+    fn bind(&self, settings: &Settings, topic: &str, cell: &mut Cell) -> Result<()> {
         let column = self.existing_column(cell)?;
         let is_exact = column.holds(&cell.schema, &cell.value);
         // Two keys that were rounded could become one row.
@@ -231,19 +260,9 @@ impl Table {
                 column.name, self.name, column.declared, cell.column
             )));
         }
-        if !is_exact && !rounds_fraction {
-            INEXACT.report(Some(&self.name.unquoted()), &cell.column);
-        }
-        let known = cell.is_bare_shape.then_some(BARE_SHAPE).or(rounds_fraction.then_some(ROUNDED_FRACTION));
-        if let Some(respelling) = known.or_else(|| column.respelling(&cell.schema, &cell.value)) {
-            if settings.needs_exact_notation && !cell.may_change {
-                return Err(Error::data(format_args!(
-                    "the column {:?} of {} has the type {:.80}, and exact.notation=true refuses this change: {}; {}, \
-                     or add {} to inexact.fields",
-                    column.name, self.name, column.declared, respelling.change, respelling.remedy, cell.column
-                )));
-            }
-            respelling.report(Some(&self.name.unquoted()), &cell.column);
+        if let Some(loss) = cell.is_bare_shape.then_some(BARE_SHAPE).or_else(|| column.respelling(&cell.schema, &cell.value)) {
+            let about = format!("the column {:?} of {} has the type {:.80}", column.name, self.name, column.declared);
+            loss.check_in(topic, &cell.column).map_err(|error| error.context(about))?;
         }
         cell.column.clone_from(&column.name);
         Ok(())
@@ -267,9 +286,6 @@ impl Table {
                     LockWait::WholeBatch => connection.run(&statement).await?,
                 }
                 tracing::info!(?statement, "sink_table_changed");
-                if dialect == Dialect::MySql && matches!(column.capacity, Capacity::Float { .. }) {
-                    WIDENED_FLOATS.report_each(&self.name.unquoted(), &column.name);
-                }
             }
             connection.unlock_types().await
         };
@@ -324,14 +340,24 @@ impl Table {
         operation.cells.iter().filter(|cell| self.column(&cell.column).is_none()).map(new_column).collect()
     }
 
-    /// Reports the columns that were added without the values that the source's earlier rows have.
-    fn report_unfilled(&self, dialect: Dialect, added: &[NewColumn], has_defaults: bool, outdated: &Outdated) {
-        for new in added.iter().filter(|_| !self.columns.is_empty()) {
-            if let Some(alteration) = new.alteration(dialect, has_defaults) {
-                alteration.report_each(&self.name.unquoted(), &new.cell.column);
-                outdated.add_column(&self.name.unquoted(), &new.cell.column, alteration);
+    /// Fails if a captured table's earlier rows would not get the values that the source's have in the `added` columns.
+    async fn check_unfilled(
+        &self,
+        connection: &mut Connection,
+        operation: &Operation,
+        added: &[NewColumn],
+        has_defaults: bool,
+    ) -> Result<()> {
+        let is_copy = !self.columns.is_empty() && operation.row.as_ref().is_some_and(EarlierValue::is_captured);
+        for new in added.iter().filter(|new| is_copy && !new.cell.may_change) {
+            if let Some(loss) = new.loss(connection.dialect(), has_defaults)
+                && connection.has_rows(&self.name).await?
+            {
+                let about = |error: Error| error.context(format_args!("the column {:?} of {}", new.cell.column, self.name)).recurring();
+                loss.check_in(&operation.topic, &new.cell.column).map_err(about)?;
             }
         }
+        Ok(())
     }
 
     /// The DDL that creates the table, or adds the `missing` columns.
@@ -395,6 +421,10 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
             return Err(missing_key(operation).context(format_args!("table {}", table.name)));
         }
         let statement = table.evolution(connection, settings, &missing, has_defaults)?;
+        table.check_unfilled(connection, operation, &missing, has_defaults).await.map_err(|error| match attempt {
+            0 => error,
+            _ => error.context(&failure),
+        })?;
         if table.columns.is_empty() && matches!(settings.format, NameFormat::Source) {
             replacement::create_schema(connection, &table.name).await.map_err(no_data_error)?;
         }
@@ -403,10 +433,7 @@ async fn prepare(connection: &mut Connection, settings: &Settings, operation: &O
             LockWait::WholeBatch => connection.define(&statement).await,
         };
         match defined {
-            Ok(()) => {
-                tracing::info!(?statement, "sink_table_changed");
-                table.report_unfilled(connection.dialect(), &missing, has_defaults, outdated);
-            }
+            Ok(()) => tracing::info!(?statement, "sink_table_changed"),
             Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
             // Failed DDL is never the record's fault, whatever its SQLSTATE, so `errors.tolerance` must not skip the record.
             Err(error) => failure = Error::failed(error),

@@ -55,6 +55,7 @@ fn changes_become_statements_and_an_unchanged_toast_value_is_not_written() {
             r#"UPDATE "db_shop_t" SET "a" = $1 WHERE "id" = $2"#,
             r#"DELETE FROM "db_shop_t" WHERE "id" = $1"#,
             r#"DELETE FROM "db_shop_t" WHERE "id" = $1"#,
+            r#"DELETE FROM "db_shop_t""#,
         ]
     );
     let options = [("table.name.format", "${source.db}.x_${topic}"), ("truncate.enabled", "true"), ("field.exclude.list", "db.shop.t:b")];
@@ -227,7 +228,7 @@ fn confluents_sink_splits_names_and_writes_physical_values() {
     let operation = |topic: &str, value: &Data| rules.operation(&consumed(&Record::new(topic, value.clone())));
     let Operation { target, cells, .. } = operation("db.shop.T", &value).unwrap().unwrap();
     assert_eq!(target.to_string(), r#""shop"."T""#);
-    assert_eq!(Vec::from_iter(cells.iter().filter_map(|cell| cell.value.text())), ["1", "5", "db.shop.T", "3", "7"]);
+    assert_eq!(Vec::from_iter(cells.iter().filter_map(|cell| cell.value.text())), ["1", "db.shop.T", "3", "7"]);
     assert_eq!(operation("other.shop.t", &value).unwrap_err().kind(), ErrorKind::Failed);
     assert!(operation("t", &Data::default()).unwrap_err().to_string().contains("delete.enabled"));
     let event = &records(&orders(), vec![Change::Insert(row(1, "a"))])[0];
@@ -235,22 +236,15 @@ fn confluents_sink_splits_names_and_writes_physical_values() {
 }
 
 #[test]
-fn unwrapping_and_confluents_sink_report_a_null_that_becomes_its_default() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    // With only one dispatcher, `tracing` lets another test's thread disable the event for all.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
+fn unwrapping_and_confluents_sink_keep_a_null_that_has_a_default() {
     let schema = Schema::structure([("n", Schema::new(Type::Int32).optional().with_default(5.into()))]).with_name("nulls.Value");
     let row = Struct::new(schema.clone(), vec![Value::Null]).unwrap();
     let event = Struct::new(Schema::structure([("after", schema)]).with_name("nulls.Envelope"), vec![row.clone().into()]).unwrap();
     let rewrite = Config::new(properties(&[("delete.tombstone.handling.mode", "rewrite")]), unwrap::OPTIONS);
     let unwrapped = unwrap::ExtractNewRecordState::new(&rewrite).unwrap().apply(Record::new("t", Data::from(event))).unwrap().unwrap();
-    assert_eq!(unwrapped.value.value.to_string(), "Struct{n=5,__deleted=false}");
+    assert_eq!(unwrapped.value.value.to_string(), "Struct{__deleted=false}");
     let rules = rules(Dialect::Postgres, Vendor::Confluent, &Config::new(properties(&[]), Vendor::Confluent.options()));
-    assert_eq!(rules.operation(&consumed(&Record::new("t", Data::from(row)))).unwrap().unwrap().cells[0].value, Parameter::Integer(5));
-    let log = std::fs::read_to_string(log.path()).unwrap();
-    let reports = |remedy| log.lines().filter(|line| line.contains("nulls.Value") && line.contains(remedy)).count();
-    assert_eq!(["false for ExtractNewRecordState", "false for the sink"].map(reports), [1, 1], "{log}");
+    assert_eq!(rules.operation(&consumed(&Record::new("t", Data::from(row)))).unwrap().unwrap().cells[0].value.text(), None);
 }
 
 #[test]
@@ -287,7 +281,7 @@ fn a_tombstone_without_its_delete_event_gets_the_table_of_its_key_schema() {
     let mut tombstones = Tombstones::default();
     let mut locate = |batch: &[&Record]| {
         let located = tombstones.locate(&rules, &Vec::from_iter(batch.iter().copied().map(consumed)));
-        Vec::from_iter(located.into_iter().map(|(index, target)| format!("{index} {}", target.table)))
+        Vec::from_iter(located.into_iter().filter_map(|(index, target)| Some(format!("{index} {}", target?.table))))
     };
     assert_eq!(locate(&[tombstone]), [""; 0], "no table is known yet");
     assert_eq!(locate(&[tombstone, insert, delete]), ["0 shop"]);

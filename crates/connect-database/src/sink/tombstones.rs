@@ -5,10 +5,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use milena_connect_api::{Record, SinkRecord, TopicPartition, Value};
+use milena_connect_api::support::{Loss, WHOLE_KEY};
+use milena_connect_api::{Record, Result, Schema, SinkRecord, Struct, TopicPartition, Type, Value};
 
-use super::naming::Target;
+use super::naming::{NameFormat, Target};
 use super::operation::{Action, Rules};
+use super::options::Choice;
+
+const UNKNOWN_TABLE: Loss = Loss {
+    change: "the tombstone does not say which table has its row, which would stay",
+    remedy: "delete the row if it exists and skip the record",
+};
 
 #[derive(Default)]
 pub(super) struct Tombstones {
@@ -26,16 +33,16 @@ struct Stream {
 }
 
 impl Tombstones {
-    /// The tables of the tombstones that lack their delete events, by their index in `records`. It logs those whose table is unknown.
-    pub(super) fn locate(&mut self, rules: &Rules, records: &[SinkRecord]) -> BTreeMap<usize, Target> {
-        if !rules.settings.deletes || !rules.settings.format.needs_source() {
+    /// The tables of the tombstones that lack their delete events, by their index in `records`. `None` if it is unknown.
+    pub(super) fn locate(&mut self, rules: &Rules, records: &[SinkRecord]) -> BTreeMap<usize, Option<Target>> {
+        if rules.settings.deletes == Choice::No || !rules.settings.format.needs_source() {
             return BTreeMap::new();
         }
         let mut orphans = Vec::new();
         for (index, SinkRecord { record, origin, .. }) in records.iter().enumerate() {
             let deleted = self.deleted.remove(origin);
             if record.value.value == Value::Null {
-                orphans.extend((deleted.as_ref() != Some(&record.key.value)).then_some(index));
+                orphans.extend((record.key.value != Value::Null && deleted.as_ref() != Some(&record.key.value)).then_some(index));
             } else if let Some(event) = rules.event(record) {
                 self.deleted.extend((event.action == Action::Delete).then(|| (origin.clone(), record.key.value.clone())));
                 if let Some(stream) = Stream::of(record) {
@@ -43,22 +50,31 @@ impl Tombstones {
                 }
             }
         }
-        let mut located = BTreeMap::new();
-        let mut unknown = BTreeMap::<&TopicPartition, Vec<i64>>::new();
-        for index in orphans {
-            let SinkRecord { record, origin, offset, .. } = &records[index];
-            let tables = Stream::of(record).and_then(|stream| self.tables.get(&stream));
-            match tables.filter(|tables| tables.len() == 1).and_then(BTreeSet::first) {
-                Some(table) => drop(located.insert(index, table.clone())),
-                None => unknown.entry(origin).or_default().push(*offset),
-            }
-        }
-        for (partition, offsets) in unknown {
-            let remedy = "delete their rows if they still exist; a collection.name.format without ${source} needs no change event";
-            tracing::warn!(%partition, ?offsets, remedy, "sink_tombstones_not_applied");
-        }
-        located
+        let table = |record: &Record| match Stream::of(record).and_then(|stream| self.tables.get(&stream)) {
+            Some(tables) => tables.first().filter(|_| tables.len() == 1).cloned(),
+            None => named_by_key(rules, record),
+        };
+        orphans.into_iter().map(|index| (index, table(&records[index].record))).collect()
     }
+}
+
+/// For a tombstone that [`Tombstones::locate`] found no table for.
+pub(super) fn check_unlocated(tombstone: &Record) -> Result<()> {
+    UNKNOWN_TABLE.check_in(&tombstone.topic, WHOLE_KEY)
+}
+
+/// The schema of a captured key is named `<prefix>.<schema or database>.<table>.Key`.
+fn named_by_key(rules: &Rules, tombstone: &Record) -> Option<Target> {
+    let name = Stream::of(tombstone)?.key_schema;
+    let [_, table, namespace, _] = name.rsplitn(4, '.').collect::<Vec<_>>()[..] else { return None };
+    // That format depends on whether the middle part is a schema or a database.
+    if matches!(rules.settings.format, NameFormat::Source) && namespace != "public" {
+        return None;
+    }
+    let fields = ["table", "schema"];
+    let source =
+        Struct::new(Schema::structure(fields.map(|field| (field, Schema::new(Type::String)))), vec![table.into(), namespace.into()]);
+    rules.settings.format.target(&tombstone.topic, Some(&source.ok()?), None).ok()?
 }
 
 impl Stream {

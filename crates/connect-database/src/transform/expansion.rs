@@ -3,15 +3,12 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use milena_connect_api::support::{Alteration, is_exact_double};
+use milena_connect_api::support::is_exact_double;
 use milena_connect_api::{Config, Data, Error, Field, Json, Result, Schema, Struct, Type, Value};
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::required;
 use crate::capture::naming::Adjustment;
-
-const ROUNDED: Alteration =
-    Alteration { change: "a number in the payload was rounded to a double", remedy: "write it as a string, or do not expand the payload" };
 
 pub(super) struct Expansion {
     keeps_nulls: bool,
@@ -133,7 +130,7 @@ impl<'de> Deserialize<'de> for Parsed {
             _ => serde_json::Deserializer::from_str(text).deserialize_any(ParsedVisitor),
         };
         if matches!(value, Ok(Value::Float64(_))) && !is_exact_double(text) {
-            ROUNDED.report(None, "payload");
+            return Err(serde::de::Error::custom("a double cannot hold one of its numbers"));
         }
         value.map(Self).map_err(serde::de::Error::custom)
     }

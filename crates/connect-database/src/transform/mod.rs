@@ -51,10 +51,6 @@ fn member<'a>(parent: &'a Struct, name: &str) -> Option<&'a Struct> {
     if let Value::Struct(member) = parent.get(name)? { Some(member) } else { None }
 }
 
-fn or_default<'a>(schema: &'a Schema, value: &'a Value) -> &'a Value {
-    schema.default_value().filter(|_| *value == Value::Null).unwrap_or(value)
-}
-
 /// A required copy of `schema` without its default.
 fn required(schema: &Schema) -> Schema {
     let mut copy = Schema::new(schema.kind().clone());

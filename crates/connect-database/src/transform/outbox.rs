@@ -4,7 +4,7 @@ use milena_connect_api::support::{ForeignOption, Rewrite};
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
 use super::expansion::Expansion;
-use super::{ADJUSTMENTS, add_field, change_event, field, member, or_default};
+use super::{ADJUSTMENTS, add_field, change_event, field, member};
 use crate::capture::mapping::names;
 
 const PLACEMENT: &str = "table.fields.additional.placement";
@@ -164,7 +164,7 @@ impl EventRouter {
 }
 
 impl Transform for EventRouter {
-    /// Records that are not change events, such as heartbeats, pass unchanged. Deletes and tombstones are dropped.
+    /// Records that are not change events, such as heartbeats, pass unchanged. Deletes, truncations and tombstones are dropped.
     fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
         let value = std::mem::take(&mut record.value);
         let Some(event) = change_event(&value)? else {
@@ -172,7 +172,7 @@ impl Transform for EventRouter {
             return Ok((record.value.value != Value::Null).then_some(record));
         };
         match event.get("op") {
-            Some(Value::String(op)) if op == "d" => {}
+            Some(Value::String(op)) if op == "d" || op == "t" => {}
             Some(Value::String(op)) if op == "u" => match self.config.string("table.op.invalid.behavior")?.to_ascii_lowercase().as_str() {
                 "warn" => tracing::warn!(topic = &*record.topic, "outbox_update_ignored"),
                 "error" => tracing::error!(topic = &*record.topic, "outbox_update_ignored"),
@@ -186,7 +186,7 @@ impl Transform for EventRouter {
 
 fn read(row: &Struct, column: &str) -> Option<Data> {
     let schema = field(row.schema(), column)?;
-    Some(Data::new(schema.clone(), or_default(schema, row.get(column)?).clone()))
+    Some(Data::new(schema.clone(), row.get(column)?.clone()))
 }
 
 fn int32(column: &str, data: &Data) -> Result<Option<i32>> {

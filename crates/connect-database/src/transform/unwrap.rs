@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Loss, UNLOGGED_HEADER, unlogged_fields};
 use milena_connect_api::{Config, Data, Error, Header, Key, Kind, Record, Result, Schema, Struct, Transform, Type, Value};
 
 use super::{DerivedSchemas, add_field, change_event, field, member, required};
 
 const MODE: &str = "delete.tombstone.handling.mode";
 const MODES: Kind = Kind::Choice(&["drop", "tombstone", "delete-to-tombstone", "rewrite", "rewrite-with-tombstone"]);
-const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for ExtractNewRecordState");
+const TRUNCATION: Loss = Loss {
+    change: "a truncation has no row, so it would be dropped, and a copy would keep its rows",
+    remedy: "empty the copies and skip the record",
+};
 
 pub(crate) const OPTIONS: &[Key] = &[
     Key::optional(MODE, MODES, "What becomes of deletes and tombstones. The default is tombstone."),
@@ -20,7 +23,7 @@ pub(crate) const OPTIONS: &[Key] = &[
     Key::optional("add.headers", Kind::List, "Fields of the event to add as headers."),
     Key::with_default("add.headers.prefix", Kind::String, "__", "Starts the names of the added headers."),
     Key::optional("route.by.field", Kind::String, "A field of the row whose value becomes the topic."),
-    Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether the rewrite modes replace nulls with defaults."),
+    Key::with_default("replace.null.with.default", Kind::Boolean, "false", "Whether the rewrite modes replace nulls with defaults."),
     Key::optional("drop.fields.header.name", Kind::String, "A header that lists fields to remove from the row."),
     Key::with_default("drop.fields.from.key", Kind::Boolean, "false", "Whether those fields are also removed from the key."),
     Key::with_default("drop.fields.keep.schema.compatible", Kind::Boolean, "true", "Whether only optional fields are removed."),
@@ -98,10 +101,16 @@ impl ExtractNewRecordState {
         Some(record)
     }
 
-    fn extend(&mut self, event: &Struct, row: &Struct, is_delete: bool) -> Result<Struct> {
+    /// The `unlogged` fields become null.
+    fn extend(&mut self, event: &Struct, row: &Struct, key: &Value, is_delete: bool, unlogged: &[String]) -> Result<Struct> {
         let rewrites = self.deletes == Deletes::Rewrite;
         let schema = self.schemas.get(event.schema(), "", || {
             let mut fields = row.schema().fields().to_vec();
+            // All rows have the schema of a deleted one, so that sinks do not see it change at each delete.
+            if rewrites && member(event, "source").and_then(|source| source.get("connector")) == Some(&"postgresql".into()) {
+                let is_in_key = |name: &str| matches!(key, Value::Struct(key) if key.get(name).is_some());
+                fields.iter_mut().filter(|field| !is_in_key(&field.name)).for_each(|field| field.schema = field.schema.clone().optional());
+            }
             if rewrites {
                 add_field(&mut fields, "__deleted", Schema::new(Type::String).optional())?;
             }
@@ -117,13 +126,12 @@ impl ExtractNewRecordState {
             Ok(required(&row.schema().with_fields(fields)))
         })?;
         let fills = rewrites && self.config.flag("replace.null.with.default");
-        let own = row
-            .schema()
-            .fields()
-            .iter()
-            .zip(row.values())
-            .map(|(field, value)| if fills { REPLACED.or_default(row.schema(), field, value) } else { value });
-        let mut values: Vec<Value> = own.cloned().collect();
+        let own = row.schema().fields().iter().zip(schema.fields()).zip(row.values()).map(|((field, flattened), value)| match value {
+            _ if flattened.schema.is_optional() && unlogged.contains(&field.name) => Value::Null,
+            Value::Null if fills => field.schema.default_value().cloned().unwrap_or_default(),
+            value => value.clone(),
+        });
+        let mut values: Vec<Value> = own.collect();
         values.extend(rewrites.then(|| is_delete.to_string().into()));
         values.extend(self.fields.iter().filter_map(|addition| Some(addition.read(event)?.1.clone())));
         Struct::new(schema, values)
@@ -150,7 +158,7 @@ impl ExtractNewRecordState {
 }
 
 impl Transform for ExtractNewRecordState {
-    /// Records that are not change events, such as heartbeats, pass unchanged. Truncates are dropped.
+    /// Records that are not change events, such as heartbeats, pass unchanged.
     fn apply(&mut self, mut record: Record) -> Result<Option<Record>> {
         let value = std::mem::take(&mut record.value);
         let Some(event) = change_event(&value)? else {
@@ -160,6 +168,10 @@ impl Transform for ExtractNewRecordState {
         let (after, before) = (member(event, "after"), member(event, "before"));
         let is_delete = after.is_none() && event.get("op") != Some(&"t".into());
         self.deleted = is_delete.then(|| (record.topic.clone(), record.key.value.clone()));
+        // Nothing precedes the first record of a partition.
+        if after.is_none() && !is_delete && self.deletes != Deletes::Drop && record.offset != Some(0) {
+            TRUNCATION.check("op")?;
+        }
         if after.is_none() && (!is_delete || self.deletes == Deletes::Drop) {
             return Ok(None);
         }
@@ -175,8 +187,10 @@ impl Transform for ExtractNewRecordState {
                 Some(topic) => record.topic = topic.to_string().into(),
             }
         }
-        if !is_delete || self.deletes == Deletes::Rewrite {
-            record.value = self.extend(event, row()?, is_delete)?.into();
+        let has_old_row = is_delete && self.deletes == Deletes::Rewrite;
+        record.headers.retain(|header| has_old_row || header.name != UNLOGGED_HEADER);
+        if !is_delete || has_old_row {
+            record.value = self.extend(event, row()?, &record.key.value, is_delete, &unlogged_fields(&record)?)?.into();
         }
         self.drop_fields(&mut record)?;
         Ok(Some(record))

@@ -1,18 +1,13 @@
 //! Decides what a record asks of a table: to add a row, to replace the row of a key, or to delete it.
 
-use milena_connect_api::support::{Alteration, TableDefinition};
+use milena_connect_api::support::{Placeholder, TableDefinition, is_partial_row};
 use milena_connect_api::{Error, Record, Result};
 
 use super::convert::{Mapping, check_required};
-use super::placeholder::Placeholder;
 use super::{Part, envelope, in_field, primitive};
 use crate::format::cell::{Cell, Row};
 use crate::format::schema::{Field, Kind, named};
 
-const TOMBSTONE: Alteration =
-    Alteration { change: "a tombstone was ignored, so its row stays", remedy: "set iceberg.tables.upsert-mode-enabled=true" };
-const KEYLESS: Alteration =
-    Alteration { change: "a tombstone without a key was ignored", remedy: "set tombstones.on.delete=false in the source" };
 const IGNORE_KEYS: &str = "set iceberg.tables.ignore-keys=true, or --key-format none";
 
 /// How records are read.
@@ -34,6 +29,8 @@ pub(crate) struct Request<'a> {
     pub(crate) row: Part<'a>,
     pub(crate) key: Part<'a>,
     form: Form<'a>,
+    /// Whether it is a flattened row whose nulls stand for values that the source has not logged.
+    pub(crate) is_partial: bool,
     /// That of the source's table, if capture repairs its copies.
     definition: Option<TableDefinition<'a>>,
 }
@@ -93,17 +90,13 @@ impl Rules {
         let (key, value) = (Part::of(&record.key), Part::of(&record.value));
         let request = |is_delete, row, form| {
             let is_ignored = self.ignores_keys && !matches!(form, Form::Event(_));
+            let is_partial = matches!(form, Form::Plain | Form::Flattened) && is_partial_row(record);
             let definition = value.schema.filter(|_| matches!(form, Form::Event(_) | Form::Truncation)).and_then(TableDefinition::of);
-            Ok(Some(Request { is_delete, row, key: if is_ignored { Part::NULL } else { key }, form, definition }))
+            Ok(Some(Request { is_delete, row, key: if is_ignored { Part::NULL } else { key }, form, is_partial, definition }))
         };
         if value.is_null() {
             if self.upserts && !key.is_null() {
                 return request(true, Part::NULL, Form::Plain);
-            }
-            if self.upserts {
-                KEYLESS.report(None, &record.topic)
-            } else {
-                TOMBSTONE.report(None, &record.topic)
             }
             return Ok(None);
         }
@@ -157,6 +150,9 @@ impl Rules {
         }
         if request.is_delete {
             return Ok(Change::Delete(row));
+        }
+        if request.is_partial {
+            unchanged.extend(fields.iter().filter(|field| row.get(field.id).is_null()).map(|field| field.id));
         }
         check_required(fields, &row, &unchanged)?;
         let moved_from = self.old_id(request, &columns, &row)?;

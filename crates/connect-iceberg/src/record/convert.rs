@@ -1,6 +1,6 @@
 //! Converts a record's value into a row of a given schema.
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Error, Result, Value};
 
 use super::{Part, in_field, primitive, times};
@@ -8,13 +8,8 @@ use crate::format::cell::{Cell, Row};
 use crate::format::schema::{Field, Kind, named};
 
 const NO_COLUMN: &str = "the table has no such column; add it, or set iceberg.tables.evolve-schema-enabled=true";
-const REPLACED: Alteration = Alteration::null_to_default("set iceberg.tables.replace-null-with-default=false");
-const UNTYPED: Alteration = Alteration {
-    change: "an array or object without values was left out, because no column type follows from it",
-    remedy: "state a type for it with --column or iceberg.tables.column",
-};
-pub(super) const ROUNDED: Alteration =
-    Alteration { change: "a time was rounded down to microseconds", remedy: "state the type string for its column" };
+const ROUNDED: Loss =
+    Loss { change: "the column's floating-point type cannot hold the number", remedy: "give the column a decimal or string type" };
 
 /// The options that decide how records map to columns.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,13 +34,13 @@ impl Mapping {
         let mut cells = Vec::with_capacity(members.size_hint().0);
         for (index, member) in members.enumerate() {
             let (name, member) = member?;
-            let member = self.or_default(part, name, member);
+            let member = self.or_default(part, member);
             let in_place = fields.get(index).filter(|field| field.name == name);
             match in_place.or_else(|| named(fields, name, self.ignores_case)) {
                 _ if member.is_null() => {}
                 Some(field) if omits(field, member) => {}
                 Some(field) => cells.push((field.id, self.cell(field, member).map_err(in_field(name))?)),
-                None if is_untyped(member) => UNTYPED.report(None, name),
+                None if is_untyped(member) => {}
                 None => return Err(in_field(name)(Error::data(NO_COLUMN))),
             }
         }
@@ -85,23 +80,23 @@ impl Mapping {
     /// Converts a value that is not null for the column `name`.
     pub(super) fn primitive(self, part: Part<'_>, kind: &Kind, name: &str) -> Result<Cell> {
         if matches!(kind, Kind::Timestamp | Kind::TimestampTz)
-            && let Some(cell) = times::of_number(part, self.time_unit, name)
+            && let Some(cell) = times::of_number(part, self.time_unit, name)?
         {
             return Ok(cell);
         }
-        primitive::convert(part, kind).or_else(|error| {
-            let rounded = primitive::convert_to_micros(part, kind).inspect(|_| ROUNDED.report(None, name));
-            rounded.or_else(|| times::for_infinity(part, kind, name)).ok_or(error)
+        primitive::convert(part, kind).or_else(|error| match (kind, part.value) {
+            (Kind::Double, Value::Decimal(number)) => {
+                ROUNDED.check(name).map_err(|loss| error.violation().into_iter().fold(loss, Error::with_violation))?;
+                number.to_string().parse().map(Cell::Float).map_err(Error::data)
+            }
+            _ => primitive::convert_to_micros(part, kind).or_else(|| times::for_infinity(part, kind)).ok_or(error),
         })
     }
 
     /// A null in a required field always stands for the default.
-    pub(super) fn or_default<'a>(self, parent: Part<'_>, name: &str, member: Part<'a>) -> Part<'a> {
+    pub(super) fn or_default<'a>(self, parent: Part<'_>, member: Part<'a>) -> Part<'a> {
         let Some(schema) = member.schema.filter(|_| member.is_null() && !parent.is_null()) else { return member };
         let Some(value) = schema.default_value().filter(|_| self.replaces_nulls || !schema.is_optional()) else { return member };
-        if schema.is_optional() {
-            REPLACED.report(Some(parent.logical_name()), name);
-        }
         Part { value, ..member }
     }
 }

@@ -74,7 +74,7 @@ impl Evolution<'_> {
             if first_branch == Some(name) {
                 continue;
             }
-            let member = self.mapping.or_default(part, name, member);
+            let member = self.mapping.or_default(part, member);
             self.path.push(name.to_owned());
             match position(fields, name, self.mapping.ignores_case) {
                 Some(index) => {

@@ -6,7 +6,6 @@ pub(crate) mod convert;
 mod envelope;
 pub(crate) mod evolve;
 pub(crate) mod names;
-pub(crate) mod placeholder;
 pub(crate) mod primitive;
 #[cfg(test)]
 mod tests;

@@ -1,21 +1,15 @@
 //! The times that need more than an exact conversion: plain numbers in another unit than milliseconds, and infinity.
 
-use milena_connect_api::support::Alteration;
-use milena_connect_api::{Decimal, Value};
+use milena_connect_api::support::Loss;
+use milena_connect_api::{Decimal, Result, Value};
 
 use super::{Part, primitive};
 use crate::format::cell::{Cell, unscaled};
 use crate::format::schema::Kind;
 
-const SECONDS: Alteration = Alteration {
-    change: "a number was read as Unix seconds, because as milliseconds it would be in January 1970",
+const AMBIGUOUS: Loss = Loss {
+    change: "the number would be read as milliseconds, which gives a time around 1970",
     remedy: "set iceberg.tables.time-unit to seconds or milliseconds",
-};
-const MILLISECONDS: Alteration =
-    Alteration { change: "a small number was read as milliseconds, which gives a time around 1970", ..SECONDS };
-const INFINITY: Alteration = Alteration {
-    change: "infinity was stored as the end of the year 9999, or -infinity as the start of the year 1",
-    remedy: "compare with those dates in queries",
 };
 const BILLION: i128 = 1_000_000_000;
 /// The years 2001 to 2049.
@@ -47,43 +41,38 @@ impl TimeUnit {
 }
 
 /// A plain number, or its text, for the timestamp column `name`.
-pub(super) fn of_number(part: Part<'_>, unit: TimeUnit, name: &str) -> Option<Cell> {
-    let nanos_in = |text: &str| unscaled(&text.parse::<Decimal>().ok()?.with_scale(9).ok()?.to_bytes());
-    // In billionths of its unit.
-    let number = match part.value {
-        _ if !part.logical_name().is_empty() => return None,
-        Value::Int32(_) | Value::Int64(_) => i128::from(primitive::number(part.value)?) * BILLION,
-        Value::Float64(number) => nanos_in(&number.to_string())?,
-        // Shorter text is more likely a year or a date.
-        Value::String(text) if text.len() >= 10 && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') => nanos_in(text)?,
-        _ => return None,
-    };
+pub(super) fn of_number(part: Part<'_>, unit: TimeUnit, name: &str) -> Result<Option<Cell>> {
+    let Some(number) = billionths(part) else { return Ok(None) };
     let per_micro = match (number / BILLION).abs() {
         _ if unit == TimeUnit::Seconds => 1000,
         _ if unit == TimeUnit::Milliseconds || number == 0 => 1_000_000,
-        _ if RECENT_SECONDS.contains(&(number / BILLION)) => {
-            SECONDS.report(None, name);
-            1000
-        }
-        ..10_000_000_000 => {
-            MILLISECONDS.report(None, name);
-            1_000_000
-        }
+        _ if RECENT_SECONDS.contains(&(number / BILLION)) => 1000,
+        ..10_000_000_000 => AMBIGUOUS.check(name).map(|()| 1_000_000)?,
         // As milliseconds, the next ones would be beyond the year 9999.
         10_000_000_000..253_402_300_800_000 => 1_000_000,
         253_402_300_800_000..10_000_000_000_000_000 => BILLION,
         100_000_000_000_000_000..9_000_000_000_000_000_000 => 1000 * BILLION,
-        _ => return None,
+        _ => return Ok(None),
     };
-    // A double's digits below a microsecond are noise.
-    if number % per_micro != 0 && !matches!(part.value, Value::Float64(_)) {
-        super::convert::ROUNDED.report(None, name);
+    Ok(i64::try_from(number.div_euclid(per_micro)).ok().filter(|micros| (FIRST_MICROS..=LAST_MICROS).contains(micros)).map(Cell::Integer))
+}
+
+/// A plain number in billionths of its unit.
+fn billionths(part: Part<'_>) -> Option<i128> {
+    let nanos_in = |text: &str| unscaled(&text.parse::<Decimal>().ok()?.with_scale(9).ok()?.to_bytes());
+    match part.value {
+        _ if !part.logical_name().is_empty() => None,
+        Value::Int32(_) | Value::Int64(_) => Some(i128::from(primitive::number(part.value)?) * BILLION),
+        Value::Float64(number) => nanos_in(&number.to_string()),
+        Value::Decimal(number) => nanos_in(&number.to_string()),
+        // Shorter text is more likely a year or a date.
+        Value::String(text) if text.len() >= 10 && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') => nanos_in(text),
+        _ => None,
     }
-    i64::try_from(number.div_euclid(per_micro)).ok().filter(|micros| (FIRST_MICROS..=LAST_MICROS).contains(micros)).map(Cell::Integer)
 }
 
 /// The nearest value that every reader can show, if `part` is a database's infinity.
-pub(super) fn for_infinity(part: Part<'_>, kind: &Kind, name: &str) -> Option<Cell> {
+pub(super) fn for_infinity(part: Part<'_>, kind: &Kind) -> Option<Cell> {
     let is_positive = match (part.text(), primitive::number(part.value), part.primitive_kind()?) {
         (Some(text @ ("infinity" | "-infinity")), ..) => text == "infinity",
         (_, Some(days), Kind::Date) if days.unsigned_abs() >= i32::MAX as u64 => days > 0,
@@ -96,6 +85,5 @@ pub(super) fn for_infinity(part: Part<'_>, kind: &Kind, name: &str) -> Option<Ce
         Kind::Timestamp | Kind::TimestampTz => micros,
         _ => return None,
     };
-    INFINITY.report(None, name);
     Some(Cell::Integer(value))
 }

@@ -143,19 +143,3 @@ async fn topics_that_differ_only_in_case_do_not_share_a_table() {
     }
     assert_eq!(read(&lake.load("db.orders").await.unwrap()).await, [seat(1, 0)]);
 }
-
-#[tokio::test]
-async fn a_skipped_upsert_is_remembered_across_restarts() {
-    let lake = Lake::new(&[UPSERT, TOLERANT]);
-    let mut runner = lake.start(&Group::new()).await.unwrap();
-    assert_eq!(runner.put(&records(0, [seat(1, 0), json!({ "id": 1, "seat": "none" })])).await.unwrap().len(), 1);
-    let group = runner.commit().await.unwrap();
-    let group = lake.start(&group).await.unwrap().commit().await.unwrap();
-    let has_skipped = |index| group[&index].1.as_ref().is_some_and(|note| note.ends_with(",skipped"));
-    assert_eq!((has_skipped(0), has_skipped(1)), (true, false));
-    let update = records(2, [json!({ "id": 1, "seat": "__debezium_unavailable_value" })]);
-    let mut runner = lake.start(&group).await.unwrap();
-    assert_eq!(runner.put(&update).await.unwrap(), [""; 0]);
-    runner.commit().await.unwrap();
-    assert_eq!(lake.rows().await, [json!({ "id": 1, "seat": 0 })]);
-}

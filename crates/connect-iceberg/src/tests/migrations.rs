@@ -109,6 +109,7 @@ async fn a_column_is_not_replaced_for_a_mistake_or_at_a_loss() {
 async fn the_first_batch_stated_types_and_time_partitions_decide_a_new_table() {
     let stated = [("iceberg.tables.column.items.price", "decimal(6, 2)"), ("iceberg.tables.column.extra", "string")];
     let mut lake = Lake::new(&[stated[0], stated[1], ("iceberg.tables.default-partition-by", "day(at)")]);
+    lake.set("iceberg.tables.time-unit", "milliseconds");
     let first = json!({ "at": "1970-01-01T00:00:00.654321987Z", "extra": { "a": 1 }, "items": [{ "price": 20 }], "n": 1 });
     lake.write(&records(0, [first, json!({ "at": 1000, "n": 1.5, "tags": [{ "w": 1 }, { "w": 0.5 }] })])).await;
     assert_eq!(types(&lake).await, "at timestamptz, extra string, items list, n double, tags list");

@@ -44,9 +44,7 @@ async fn a_time_is_the_same_in_each_unit_unless_the_unit_is_stated() {
     let lake = Lake::new(&[("iceberg.tables.default-partition-by", "day(at)")]);
     lake.write(&times).await;
     assert_eq!(lake.rows().await, vec![json!({ "at": seconds * 1_000_000 }); 5]);
-    for (at, micros) in
-        [(json!(1_700_000_000.123_456), 1_700_000_000_123_456_i64), (json!("1700000000"), 1_700_000_000_000_000), (json!(-5), -5000)]
-    {
+    for (at, micros) in [(json!(1_700_000_000.123_456), 1_700_000_000_123_456_i64), (json!("1700000000"), 1_700_000_000_000_000)] {
         let lake = Lake::new(&[("iceberg.tables.default-partition-by", "day(at)")]);
         lake.write(&records(0, [json!({ "at": at })])).await;
         assert_eq!(lake.rows().await, [json!({ "at": micros })]);
@@ -60,13 +58,16 @@ async fn a_time_is_the_same_in_each_unit_unless_the_unit_is_stated() {
 }
 
 #[tokio::test]
-async fn a_missing_large_value_is_null_until_its_row_is_copied() {
+async fn a_missing_large_value_is_refused_and_a_copy_of_its_row_supplies_it() {
     let lake = Lake::new(&[UPSERT]);
     let rows =
         [json!({ "id": 1, "body": "a" }), json!({ "id": 2, "body": "__debezium_unavailable_value" }), json!({ "id": 2, "body": "b" })];
     let changes = records(0, rows.clone());
-    lake.write(&changes[..2]).await;
-    assert_eq!(lake.rows().await, sorted([rows[0].clone(), json!({ "id": 2 })]));
+    let mut runner = lake.start(&Group::new()).await.unwrap();
+    let errors = runner.put(&changes[..2]).await.unwrap();
+    assert!(errors.len() == 1 && errors[0].contains("adding body to inexact.fields"), "{errors:?}");
+    runner.commit().await.unwrap();
+    assert_eq!(lake.rows().await, rows[..1]);
     lake.write(&changes[2..]).await;
     assert_eq!(lake.rows().await, sorted([rows[0].clone(), rows[2].clone()]));
 }

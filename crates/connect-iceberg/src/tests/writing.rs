@@ -93,9 +93,10 @@ async fn change_events_are_applied_by_key() {
         runner.commit().await.unwrap();
     }
     errors.extend(runner.put(&[record(0, 99, json!({ "id": 1, "region": "a" }), row(1, "a", "x"))]).await.unwrap());
-    assert_eq!(lake.rows().await, [row(1, "b", "x"), json!({ "id": 2, "region": "b" })]);
-    let expected = ["field op: a truncation", "field id: the record's key has another", "not the ID columns"];
-    assert!(errors.len() == 3 && errors.iter().zip(expected).all(|(error, part)| error.contains(part)), "{errors:#?}");
+    assert_eq!(lake.rows().await, [row(1, "b", "x")]);
+    let expected =
+        ["field text: the change omits", "field op: a truncation", "field id: the record's key has another", "not the ID columns"];
+    assert!(errors.len() == 4 && errors.iter().zip(expected).all(|(error, part)| error.contains(part)), "{errors:#?}");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Creates the table of a writer, finds its ID columns, and changes its schema for the records that need it.
 
-use milena_connect_api::support::{Alteration, EarlierValue, Violation};
+use milena_connect_api::support::{EarlierValue, Violation};
 use milena_connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
 
 use super::TableWriter;
@@ -16,10 +16,6 @@ use crate::record::evolve::{Limits, Stated, evolved, first_schema};
 use crate::record::{Part, names};
 use crate::snapshot::Attempts;
 
-const UNFILLED: Alteration = Alteration {
-    change: "earlier rows may have a null in a new column, although the source gave them a value",
-    remedy: "copy the table again with a snapshot, unless the source updates each of those rows",
-};
 /// A new table that read the whole topic would meet the same change.
 const NEW_COPY: &str =
     "write to a new table with consumer.override.auto.offset.reset=latest, and then copy the source's table again with a snapshot";
@@ -196,7 +192,7 @@ impl TableWriter {
     }
 
     async fn change_schema(&mut self, schema: Schema, request: Request<'_>, attempts: &mut Attempts) -> Result<()> {
-        let defaults = if request.is_event() { self.defaults(&schema, request.row) } else { Vec::new() };
+        let defaults = if request.is_event() { self.defaults(&schema, request.row)? } else { Vec::new() };
         let loaded = self.loaded.as_ref().expect("a table with records exists");
         if defaults.is_empty() && names::replaced(&loaded.layout.fields, &schema.fields).is_none() {
             return self.update(&Update::Schema(schema), attempts).await;
@@ -226,8 +222,8 @@ impl TableWriter {
         Ok(())
     }
 
-    /// The values that the source has given its earlier rows in the new columns of `schema`. It reports those that it cannot give.
-    fn defaults(&self, schema: &Schema, row: Part<'_>) -> Vec<(i32, Cell)> {
+    /// The values that the source has given its earlier rows in the new columns of `schema`. Fails if it cannot give one.
+    fn defaults(&self, schema: &Schema, row: Part<'_>) -> Result<Vec<(i32, Cell)>> {
         let (mapping, current) = (self.context.settings.rules.mapping, &self.loaded().table.metadata.schema);
         // A new field may be a column that the record lacks, under another name and with its values.
         let may_be_renamed =
@@ -243,16 +239,14 @@ impl TableWriter {
                 EarlierValue::Unknown => None,
             };
             // Another task may have buffered rows from before the column.
-            if cell.is_none() && may_be_renamed {
-                EarlierValue::UNFILLED_IF_RENAMED.report_each(self.name().as_str(), &field.name);
-            } else if cell.is_none() || !self.context.settings.is_only_task {
-                UNFILLED.report_each(self.name().as_str(), &field.name);
-            } else if may_be_renamed {
-                EarlierValue::MAY_BE_RENAMED.report_each(self.name().as_str(), &field.name);
+            let is_unfilled = cell.is_none() || !self.context.settings.is_only_task;
+            if may_be_renamed || is_unfilled {
+                let loss = if may_be_renamed { EarlierValue::MAY_BE_RENAMED } else { EarlierValue::UNFILLED };
+                loss.check(&field.name).map_err(|error| error.context(format_args!("field {}", field.name)).recurring())?;
             }
             defaults.extend(cell.map(|cell| (field.id, cell)));
         }
-        defaults
+        Ok(defaults)
     }
 
     /// Finds the ID columns. Unless an option names them, the fields of a record's `key` must be those.

@@ -67,12 +67,6 @@ impl TableWriter {
         self.progress.remove(partition);
     }
 
-    pub(crate) fn on_skip(&mut self, partition: &TopicPartition) {
-        if let Some(progress) = self.progress.get_mut(partition) {
-            progress.source.note.has_skipped = true;
-        }
-    }
-
     /// Adds what the table has of `source` to its note.
     pub(crate) fn note(&self, source: &mut Source) {
         if let Some((loaded, progress)) = self.loaded.as_ref().zip(self.progress.get(source.partition())) {

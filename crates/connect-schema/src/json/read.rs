@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::Loss;
 use milena_connect_api::{Decimal, Error, Result, Schema, Struct, Type, Value};
 use milena_schema::json::{Json, SchemaNode, exact_double, exact_integer};
 
@@ -12,8 +12,8 @@ use crate::converter::{Budget, Numbers, in_field};
 const JSON_TEXT: &str = "io.debezium.data.Json";
 /// Marks a string that holds the JSON of any value, unlike a string that a source has named so.
 const VERBATIM: &str = "milena.json.verbatim";
-const UNDECLARED: Alteration =
-    Alteration { change: "a property that the schema does not declare was dropped", remedy: "declare it in the producer's schema" };
+const UNDECLARED: Loss =
+    Loss { change: "the schema does not declare a property, which would be dropped", remedy: "declare it in the producer's schema" };
 const INEXACT: &str = "a double cannot hold the number; set the converter's milena.number.handling to string to keep it, or to round";
 
 struct Mapping<'a> {
@@ -128,10 +128,9 @@ fn value(json: &Json, schema: &Schema, numbers: Numbers) -> Result<Value> {
             Some(Value::Float64(exact_double(text).ok_or_else(|| Error::data(INEXACT))?))
         }
         (Json::Object(members), Type::Struct(fields)) => {
-            // The name is left out, because it is part of the data.
-            if members.iter().any(|(name, _)| fields.iter().all(|field| field.name != *name)) {
-                UNDECLARED.report(schema.name(), "*");
-            }
+            let mut undeclared =
+                members.iter().filter(|(name, it)| !matches!(it, Json::Null) && fields.iter().all(|field| field.name != *name));
+            undeclared.try_for_each(|(name, _)| UNDECLARED.check(name))?;
             let values = fields.iter().map(|field| member(json, &field.name, &field.schema));
             Some(Value::Struct(Struct::new(schema.clone(), values.collect::<Result<_>>()?)?))
         }

@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 
 use chrono::NaiveDate;
-use milena_connect_api::support::Alteration;
 use milena_connect_api::{Decimal, Error, Json, Result, Schema, Struct, Type, Value};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Wire};
 
 use super::{DATE, DECIMAL, TIME, TIMESTAMP, wrapped};
 use crate::converter::{Budget, Precision, Style, in_field};
 use crate::units::{MICRO_TIME, MICRO_TIMESTAMP, NANO_TIME, NANO_TIMESTAMP, Unit, instant};
-
-const TRUNCATED: Alteration =
-    Alteration { change: "a time lost its smallest digits", remedy: "set the converter's milena.time.precision to micros or nanos" };
 
 /// They are recursive, so they are read as the JSON that they stand for.
 const JSON_MESSAGES: [&str; 3] = ["google.protobuf.Struct", "google.protobuf.Value", "google.protobuf.ListValue"];
@@ -155,7 +151,7 @@ fn single(wire: &Wire, field: &FieldDescriptor, schema: &Schema) -> Result<Value
         (Wire::Message(message), _) if JSON_MESSAGES.contains(&message.descriptor().full_name()) => json(wire).to_string().into(),
         (Wire::Message(message), _) => match wrapped(&message.descriptor()) {
             Some(inner) => single(&message.get_field(&inner), &inner, schema)?,
-            None => logical(message, field, schema)
+            None => logical(message, schema)
                 .ok_or_else(|| Error::data(format_args!("the {:?} is invalid, or does not fit its Connect type", field.kind())))?,
         },
         (Wire::I32(number), Type::Int8) => Value::Int8((*number).try_into().map_err(narrow)?),
@@ -202,8 +198,7 @@ fn json(wire: &Wire) -> Json {
     }
 }
 
-/// `message` is a value of `field`.
-fn logical(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) -> Option<Value> {
+fn logical(message: &DynamicMessage, schema: &Schema) -> Option<Value> {
     let number = |field: u32| message.get_field_by_number(field)?.as_i32();
     Some(match message.descriptor().full_name() {
         DECIMAL => {
@@ -219,18 +214,15 @@ fn logical(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) -
         DATE => Value::Date(NaiveDate::from_ymd_opt(number(1)?, number(2)?.try_into().ok()?, number(3)?.try_into().ok()?)?.to_epoch_days()),
         TIME => {
             let seconds = (i64::from(number(1)?) * 60 + i64::from(number(2)?)) * 60 + i64::from(number(3)?);
-            time(seconds, number(4)?, field, schema)?
+            time(seconds, number(4)?, schema)?
         }
-        _ => time(message.get_field_by_number(1)?.as_i64()?, number(2)?, field, schema)?,
+        _ => time(message.get_field_by_number(1)?.as_i64()?, number(2)?, schema)?,
     })
 }
 
 /// A time or timestamp in the unit of `schema`.
-fn time(seconds: i64, nanos: i32, field: &FieldDescriptor, schema: &Schema) -> Option<Value> {
+fn time(seconds: i64, nanos: i32, schema: &Schema) -> Option<Value> {
     let (Unit::Time(step) | Unit::Timestamp(step)) = Unit::of_schema(schema)? else { return None };
-    if i64::from(nanos) % step != 0 {
-        TRUNCATED.report(Some(field.parent_message().full_name()), field.name());
-    }
     let count = seconds.checked_mul(1_000_000_000 / step)?.checked_add(i64::from(nanos) / step)?;
     Some(match schema.name() {
         Some(Schema::TIME) => Value::Time(count.try_into().ok()?),

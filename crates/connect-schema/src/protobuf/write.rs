@@ -1,15 +1,11 @@
 //! Writes a Connect value as a Protobuf message.
 
 use chrono::{Datelike, NaiveDate};
-use milena_connect_api::support::Alteration;
 use milena_connect_api::{Error, Result, Struct, Value};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Wire};
 
 use super::{DATE, DECIMAL, TIME, TIMESTAMP, wrapped};
 use crate::converter::{Style, in_field};
-
-const EMPTIED: Alteration =
-    Alteration { change: "a null array or map was written as empty", remedy: "use AvroConverter or JsonSchemaConverter" };
 
 pub(crate) fn write(target: &milena_schema::Schema, value: &Value, style: Style, out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
@@ -84,11 +80,9 @@ fn set(message: &mut DynamicMessage, field: &FieldDescriptor, value: &Value, sty
     message.try_set_field(field, wire).map_err(|_| mismatch(&kind, value))
 }
 
-/// Checks that a reader can tell the absent field from a value.
+/// Checks that a reader can tell the absent field from a value. Protobuf has no null for an array or map, which is written as empty.
 fn omit(field: &FieldDescriptor) -> Result<()> {
-    if field.is_list() || field.is_map() {
-        EMPTIED.report(Some(field.parent_message().full_name()), field.name());
-    } else if !field.supports_presence() {
+    if !field.is_list() && !field.is_map() && !field.supports_presence() {
         return Err(Error::data("a null would be read as zero or empty; make the field `optional` in the registered schema"));
     }
     Ok(())

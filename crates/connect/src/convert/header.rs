@@ -3,8 +3,9 @@
 use std::io::Write;
 
 use bytes::Bytes;
+use milena_connect_api::support::read_plain_json;
 
-use super::json_value::{Format, schemaless};
+use super::json_value::Format;
 use crate::{Converter, Data, Encoded, Error, Result, Schema, Type, Value};
 
 pub(super) struct SimpleHeaderConverter;
@@ -25,9 +26,9 @@ impl Converter for SimpleHeaderConverter {
         let Some(bytes) = bytes else { return Ok(Data::default()) };
         let Ok(text) = str::from_utf8(&bytes) else { return Ok(Data::new(Schema::new(Type::Bytes), bytes)) };
         if text.starts_with(['[', '{'])
-            && let Ok(json) = serde_json::from_str(text)
+            && let Ok(value) = read_plain_json(text)
         {
-            return Ok(Data::schemaless(schemaless(json)?));
+            return Ok(Data::schemaless(value));
         }
         // Only if the text can be restored, so that `007` stays a string.
         let value = infer(text).filter(|value| value.to_string() == text).unwrap_or_else(|| text.into());

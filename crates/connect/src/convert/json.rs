@@ -11,7 +11,7 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("schemas.enable", Kind::Boolean, "true", "Whether each value is wrapped in an envelope with its schema."),
     Key::with_default("schemas.cache.size", Kind::NON_NEGATIVE, "1000", "The most schemas to cache; values above 64 count as 64."),
     Key::with_default("decimal.format", Kind::Choice(&["BASE64", "NUMERIC"]), "BASE64", "How decimals are written. Both forms are read."),
-    Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null is replaced by its schema's default."),
+    Key::with_default("replace.null.with.default", Kind::Boolean, "false", "Whether a null is replaced by its schema's default."),
     Key::optional("schema.content", Kind::String, "A schema with which to read values that have no envelope."),
 ];
 

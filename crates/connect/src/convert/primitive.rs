@@ -3,19 +3,21 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::{Loss, WHOLE_KEY, WHOLE_VALUE};
 
-use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Schema, Type, Value};
+use crate::{Config, Converter, Data, Encoded, Error, Key, Kind, Result, Role, Schema, Type, Value};
 
-const INVALID_TEXT: Alteration = Alteration {
-    change: "bytes that are not UTF-8 were replaced by U+FFFD",
-    remedy: "use ByteArrayConverter, or set converter.encoding=ISO-8859-1",
+const INVALID_TEXT: Loss = Loss {
+    change: "bytes that are not UTF-8 would be replaced by U+FFFD",
+    remedy: "use ByteArrayConverter or converter.encoding=ISO-8859-1",
 };
 
 /// Writes any value as text, and reads optional strings.
 pub(super) struct StringConverter {
     schema: Schema,
     latin1: bool,
+    /// Its name in `inexact.fields`.
+    part: &'static str,
 }
 
 impl StringConverter {
@@ -23,7 +25,7 @@ impl StringConverter {
         &[Key::with_default("converter.encoding", Kind::Choice(&["UTF-8", "UTF8", "ISO-8859-1"]), "UTF-8", "The character encoding.")];
 
     pub(super) fn new(config: &Config) -> Result<Self> {
-        Ok(Self { schema: Schema::new(Type::String).optional(), latin1: config.is("converter.encoding", "ISO-8859-1") })
+        Ok(Self { schema: Schema::new(Type::String).optional(), latin1: config.is("converter.encoding", "ISO-8859-1"), part: WHOLE_VALUE })
     }
 }
 
@@ -42,16 +44,18 @@ impl Converter for StringConverter {
         Ok(Encoded::Written)
     }
 
-    fn decode(&mut self, topic: &str, bytes: Option<Bytes>) -> Result<Data> {
+    fn decode(&mut self, _: &str, bytes: Option<Bytes>) -> Result<Data> {
         let text = bytes.map(|bytes| match str::from_utf8(&bytes) {
-            _ if self.latin1 => bytes.iter().copied().map(char::from).collect(),
-            Ok(text) => text.to_owned(),
-            Err(_) => {
-                INVALID_TEXT.report(Some(topic), "");
-                crate::lossy_text(&bytes)
-            }
+            _ if self.latin1 => Ok(bytes.iter().copied().map(char::from).collect()),
+            Ok(text) => Ok(text.to_owned()),
+            Err(_) => INVALID_TEXT.check(self.part).map(|()| crate::lossy_text(&bytes)),
         });
-        Ok(Data::new(self.schema.clone(), text))
+        Ok(Data::new(self.schema.clone(), text.transpose()?))
+    }
+
+    fn assign(&mut self, role: Role) -> Result<()> {
+        self.part = if role == Role::Key { WHOLE_KEY } else { WHOLE_VALUE };
+        Ok(())
     }
 }
 

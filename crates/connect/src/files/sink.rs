@@ -7,8 +7,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
+use milena_connect_api::support::SinkAbilities;
 
-use crate::{Connector, Error, Feedback, FlushReason, Key, Kind, Result, Sink, SinkConnector, SinkOffsets, SinkRecord, TaskContext, Value};
+use crate::{
+    Config, Connector, Error, Feedback, FlushReason, Key, Kind, Result, Sink, SinkConnector, SinkOffsets, SinkRecord, TaskContext, Value,
+};
 
 pub(super) struct FileStreamSink;
 
@@ -36,6 +39,10 @@ impl SinkConnector for FileStreamSink {
         let (is_regular, file) =
             opened.and_then(|file| Ok((file.metadata()?.is_file(), file))).map_err(|error| Error::file(&path, error))?;
         Ok(Box::new(Task { path, file, is_regular, buffer: Vec::new() }))
+    }
+
+    fn abilities(&self, _: &Config) -> SinkAbilities {
+        SinkAbilities::default()
     }
 }
 

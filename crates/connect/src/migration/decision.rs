@@ -66,11 +66,28 @@ pub(super) fn decide(setup: &Setup, evidence: OutputRecord) -> Result<Vec<Additi
         additions.push(DIALECT);
     }
     // A refusal of the values instead would drop their rows under `errors.tolerance=all`.
-    let checks_values = !config.list(ROUNDING.option).is_empty() || config.flag("widen.columns") || config.flag("exact.notation");
-    if evidence.rounds && has_option("widen.columns") && !checks_values {
+    if evidence.rounds && would_round(setup) && config.exact(ROUNDING.option).is_none() {
         additions.push(ROUNDING);
     }
     Ok(additions)
+}
+
+/// The marks to keep. A mark lasts until the operator gives its option another value, so a configuration that lacks it gets it again.
+pub(super) fn remaining(setup: &Setup, evidence: OutputRecord) -> OutputRecord {
+    let is_kept = |addition: Addition| setup.config.exact(addition.option).is_none_or(|value| value.trim() == addition.value);
+    let has_dialect = setup.keys.iter().any(|key| key.name == DIALECT.option);
+    let is_legacy = evidence.is_legacy == Some(true) || evidence.version == Some(1);
+    OutputRecord {
+        is_legacy: Some(is_legacy && has_dialect && is_kept(DIALECT)),
+        rounds: evidence.rounds && would_round(setup) && is_kept(ROUNDING),
+        ..OutputRecord::MIGRATED
+    }
+}
+
+/// Whether earlier releases applied the mark `rounds` to this connector.
+fn would_round(setup: &Setup) -> bool {
+    let config = &setup.config;
+    setup.keys.iter().any(|key| key.name == "widen.columns") && !config.flag("widen.columns") && !config.flag("exact.notation")
 }
 
 fn has_one_output(setup: &Setup) -> bool {

@@ -6,7 +6,7 @@
 //! Invariants
 //! - M1: only a mark counts as evidence. An offset without a stamp is none, because Java and `--reset-offsets` leave the same.
 //! - M2: in a config topic, a connector has a record before its tasks are planned, because the earlier tasks are evidence.
-//! - M3: a record is cleared only after the options that replace it are stored, and no task runs with the options from before that.
+//! - M3: a mark lasts until its option has another value, and no task of a marked connector runs without that option.
 //!
 //! Not here: capture's offsets and the SQL sink's ledger, which `milena-connect-database` converts.
 //!
@@ -22,7 +22,7 @@ use std::future::pending;
 use serde_json::json;
 
 pub(crate) use self::decision::OUTPUT_VERSION;
-use self::decision::{Addition, Obstacle, decide};
+use self::decision::{Addition, Obstacle, decide, remaining};
 pub(crate) use self::marks::OutputRecord;
 use self::marks::Stamps;
 use crate::runtime::Shared;
@@ -88,8 +88,9 @@ async fn migrate(shared: &Shared, setup: &Setup, stamps: Option<Stamps>) -> Resu
         config.extend(additions.iter().map(|addition| (addition.option.to_owned(), addition.value.to_owned())));
         entries.push(connector_entry(name, Some(&config)));
     }
-    if stored != Some(OutputRecord::MIGRATED) {
-        entries.push(output_entry(name, Some(OutputRecord::MIGRATED)));
+    let remaining = remaining(setup, evidence);
+    if stored != Some(remaining) {
+        entries.push(output_entry(name, Some(remaining)));
     }
     // The new options make the supervisor stop this task, so a line after the write might never be logged.
     for Addition { option, value, .. } in additions {

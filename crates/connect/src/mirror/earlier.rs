@@ -69,7 +69,9 @@ impl Replay for Copied {
         let (_, partition): (String, Json) = parse_json(key)?;
         let offset: Json = value.map_or(Ok(Json::Null), parse_json)?;
         let id = |name: &str| offset[name].as_str()?.parse().ok();
-        if let Some(index) = partition["partition"].as_i64().and_then(|index| i32::try_from(index).ok()) {
+        // An empty partition has the offset -1.
+        if let Some(index) = partition["partition"].as_i64().and_then(|index| i32::try_from(index).ok()).filter(|_| offset["offset"] != -1)
+        {
             self.add(TopicIds { source: id("topic_id"), target: id("target_topic_id") }, index);
         }
         Ok(())

@@ -11,7 +11,7 @@ use super::troubles::Trouble;
 use crate::{Config, Error, ErrorKind, Key, Kind, Result, TopicPartition};
 
 pub(crate) const SKIP_RECORDS: Key =
-    Key::optional("errors.skip.records", Kind::List, "The records to skip if they fail, each as topic-partition@offset.");
+    Key::optional("errors.skip.records", Kind::List, "The records to skip if they fail or were deleted, each as topic-partition@offset.");
 
 /// A partition that could not be read counts as repaired once a retry has not failed for this long.
 const PROBATION: Duration = Duration::from_secs(10);

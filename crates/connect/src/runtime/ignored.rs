@@ -1,10 +1,43 @@
-//! Finds the options that nothing reads, so that a misspelt or misplaced one is logged.
+//! Finds the options that nothing reads, so that a misspelt or misplaced one is logged, or refused if it was meant to hide data.
+
+use milena_connect_api::support::is_near_miss;
 
 use super::halts::SKIP_RECORDS;
 use super::setup::{DEAD_LETTER_TOPIC, Setup};
-use crate::{Config, Key, Plugins};
+use crate::{Config, Error, Key, Plugins, Result};
 
 const CLIENTS: [&str; 3] = ["producer.", "consumer.", "admin."];
+/// Parts of the names of the options that keep data out of a topic or a target.
+const HIDING: [&str; 6] = ["include", "exclude", "mask", "whitelist", "blacklist", "transforms"];
+
+/// Fails if an option that nothing reads is a near miss of one that hides data.
+pub(super) fn check_spelling(setup: &Setup, plugins: &Plugins) -> Result<()> {
+    let config = &setup.config;
+    let is_hiding = |key: &&Key| HIDING.iter().any(|word| key.name.contains(word));
+    let mut real = Vec::from_iter(setup.keys.iter().filter(is_hiding).map(|key| key.name.to_owned()));
+    for alias in config.list("transforms") {
+        let factory = config.get(&format!("transforms.{alias}.type")).and_then(|class| plugins.transform(class).ok());
+        let keys = factory.into_iter().flat_map(|factory| factory.options).filter(is_hiding);
+        real.extend(keys.map(|key| format!("transforms.{alias}.{}", key.name)));
+    }
+    for (name, _) in config.iter().filter(|(name, _)| config.get(name).is_some() && !is_read(setup, plugins, name)) {
+        // A key that ends in `*` stands for all names with its first parts.
+        let start = |prefix: &str| Vec::from_iter(name.split('.').take(prefix.split('.').count())).join(".");
+        let is_meant = |real: &&String| match real.strip_suffix(".*") {
+            Some(prefix) => is_near_miss(&start(prefix), prefix),
+            // The options of an unlisted transform differ only in its alias.
+            None => {
+                is_near_miss(name, real)
+                    && (!real.starts_with("transforms.") || real.starts_with(&format!("{}.", start("transforms.alias"))))
+            }
+        };
+        if let Some(real) = real.iter().find(is_meant) {
+            let shown = name.split(".with.salt.").next().unwrap_or(name);
+            return Err(Error::config(format_args!("there is no option {shown}, so it hides nothing; correct it to {real}, or remove it")));
+        }
+    }
+    Ok(())
+}
 
 /// Whether the runtime, the connector or one of its converters, transforms or predicates reads the option `name`.
 pub(crate) fn is_read(setup: &Setup, plugins: &Plugins, name: &str) -> bool {
@@ -70,5 +103,23 @@ mod tests {
         let setup = Setup { config: Config::new(raw, &keys), plugin, keys, implied: Vec::new() };
         assert_eq!(pairs(read).find(|(name, _)| !is_read(&setup, &plugins, name)), None);
         assert_eq!(pairs(ignored).find(|(name, _)| is_read(&setup, &plugins, name)), None);
+        assert_eq!(check_spelling(&setup, &plugins), Ok(()));
+    }
+
+    #[test]
+    fn only_a_near_miss_of_an_option_that_hides_data_is_refused() {
+        let plugins = Plugins::builtin();
+        let is_refused = |option: &str| {
+            let plugin = plugins.connector("Postgres").unwrap().clone();
+            let keys = Setup::keys(&plugin);
+            let raw = crate::config::properties(&[(option, "x"), ("transforms", "a"), ("transforms.a.type", "ReplaceField$Value")]);
+            check_spelling(&Setup { config: Config::new(raw, &keys), plugin, keys, implied: Vec::new() }, &plugins).is_err()
+        };
+        for option in ["columns.exclude.list", "column.exlude.list", "columns.mask.with.8.chars", "transform", "transforms.a.excludes"] {
+            assert!(is_refused(option), "{option}");
+        }
+        for option in ["column.exclude.list", "column.mask.with.8.chars", "slot.nam", "database.include.list", "transforms.b.exclude"] {
+            assert!(!is_refused(option), "{option}");
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use milena_support::lock;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::lease::Tenure;
 use super::metrics::JobMetrics;
 use super::setup::{RESTART, Setup};
 use super::troubles::{Trouble, Troubles};
@@ -63,6 +65,8 @@ pub(super) struct JobContext {
     outdated: Mutex<Option<String>>,
     /// The records that a sink has taken and later abandoned. It takes them again at each try, so only a commit shows that they are done.
     abandoned: Mutex<SinkOffsets>,
+    /// The term of the lease in which it was started.
+    term: u64,
     /// Closed to stop the job.
     stop: watch::Receiver<()>,
 }
@@ -88,6 +92,7 @@ impl RunningJob {
             stall: Mutex::default(),
             outdated: Mutex::default(),
             abandoned: Mutex::default(),
+            term: shared.lease.term(),
             stop: stop_receiver,
         };
         let name = if job.task.is_some() { "connect-task" } else { "connector" };
@@ -161,7 +166,13 @@ impl JobContext {
         let (connector, task) = (self.job.connector.clone(), self.job.task.unwrap_or_default());
         let mut context = TaskContext::new(connector, task, setup.config.clone());
         context.exactly_once = self.shared.settings.exactly_once();
+        context.lease = self.shared.lease.duration().into_iter().chain(self.max_pause(setup)).min();
+        context.has_older_workers = self.shared.has_older_workers.load(Ordering::Relaxed);
         context
+    }
+
+    fn max_pause(&self, setup: &Setup) -> Option<Duration> {
+        (self.job.task.is_some() && !setup.plugin.is_source()).then(|| sink_task::max_pause(&self.shared, setup))
     }
 
     /// Records that the connector uses `topics` (KIP-558). A failure is left to the next batch.
@@ -326,7 +337,12 @@ impl JobContext {
 
     /// Returns `Ok` only if the job was stopped.
     fn attempt(&self, delay: Duration) -> Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::retriable)?;
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        if self.shared.lease.duration().is_some() {
+            // After a freeze, the lease is then checked before the next task of a client runs.
+            builder.event_interval(1);
+        }
+        let runtime = builder.enable_all().build().map_err(Error::retriable)?;
         if runtime.block_on(self.unless_stopped(async { sleep(delay).await })).is_none() {
             return Ok(());
         }
@@ -341,7 +357,9 @@ impl JobContext {
                 }
             }
         };
-        let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(bounded))).unwrap_or_else(|panic| {
+        let tenure = Tenure { lease: &self.shared.lease, term: self.term, max_pause: self.max_pause(&setup) };
+        let guarded = tenure.guard(bounded, || self.is_stopping());
+        let result = catch_unwind(AssertUnwindSafe(|| runtime.block_on(guarded))).unwrap_or_else(|panic| {
             let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
             Err(Error::failed(format_args!("panic: {}", message.unwrap_or("no message"))))
         });
@@ -366,6 +384,7 @@ impl JobContext {
         };
         migrated?;
         setup.config.clone().checked(&setup.keys)?;
+        super::ignored::check_spelling(setup, &self.shared.plugins)?;
         match &setup.plugin.role {
             Role::Source(connector) => source_task::run(self, setup, &**connector).await,
             Role::Sink(connector) => sink_task::run(self, setup, &**connector).await,

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::assignor::Assignor;
+use super::lease::Lease;
 use super::supervisor::{Assigned, Supervisor};
 use super::{Health, Shared};
 use crate::storage::Job;
@@ -30,6 +31,8 @@ struct Metadata {
     owned: BTreeSet<Job>,
     /// Makes the metadata differ on each join. For unchanged metadata, the coordinator would not start a rebalance.
     generation: i32,
+    /// Releases before 0.12.0 send none.
+    release: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +41,9 @@ struct Assignment {
     /// A hash of all jobs that the leader knew. A member that sees other jobs rejoins, without waiting for a heartbeat to tell it.
     basis: u64,
     rejoin_in_ms: Option<u64>,
+    /// Whether each member has sent its release.
+    #[serde(default)]
+    are_all_current: bool,
 }
 
 /// Why a generation has ended early.
@@ -102,6 +108,17 @@ impl Member {
         }
     }
 
+    /// It keeps the lease meanwhile, so that they can flush.
+    pub(crate) async fn stop_jobs(&mut self) {
+        let mut stopped = std::pin::pin!(self.supervisor.assign(Assigned::Jobs(BTreeSet::new())));
+        let rebalancing = Notify::new();
+        tokio::select! {
+            biased;
+            () = &mut stopped => {}
+            _ = self.session.keep_alive(&self.shared.lease, &rebalancing) => stopped.await,
+        }
+    }
+
     pub(crate) async fn leave(self) {
         if !matches!(timeout(LEAVE_TIMEOUT, self.session.group.leave()).await, Ok(Ok(()))) {
             tracing::warn!("group_not_left");
@@ -113,7 +130,7 @@ impl Member {
         let assignment = self.join().await?;
         let generation = self.session.group.generation();
         tracing::info!(generation, jobs = assignment.jobs.len(), "jobs_assigned");
-        self.session.confirmed = Instant::now();
+        self.shared.has_older_workers.store(!assignment.are_all_current, Ordering::Relaxed);
         self.shared.metrics.rebalances.add(1);
         self.shared.generation.store(generation, Ordering::Relaxed);
         self.shared.health.send_replace(Health::Healthy);
@@ -131,7 +148,7 @@ impl Member {
         };
         tokio::select! {
             biased;
-            interruption = self.session.keep_alive(&rebalancing) => Err(interruption),
+            interruption = self.session.keep_alive(&shared.lease, &rebalancing) => Err(interruption),
             () = wants_to_rejoin => Ok(()),
         }
     }
@@ -139,7 +156,8 @@ impl Member {
     async fn join(&mut self) -> Result<Assignment, Interruption> {
         // A heartbeat failure may have interrupted the wait. The metadata must not omit a job that is still stopping.
         self.supervisor.assign(Assigned::Jobs(self.owned.clone())).await;
-        let metadata = Metadata { owned: self.owned.clone(), generation: self.session.group.generation() };
+        let metadata =
+            Metadata { owned: self.owned.clone(), generation: self.session.group.generation(), release: Some(super::VERSION.to_owned()) };
         let assignments = match self.session.group.join(json!(metadata).to_string().into()).await? {
             Some(members) => self.lead(members).await.map_err(Interruption::Failed)?,
             None => {
@@ -147,7 +165,9 @@ impl Member {
                 BTreeMap::new()
             }
         };
+        let sent = Instant::now();
         let assignment = self.session.group.sync(assignments).await?;
+        self.session.confirm(&self.shared.lease, sent);
         serde_json::from_slice(&assignment)
             .map_err(|error| Interruption::Failed(Error::retriable(format_args!("invalid assignment: {error}"))))
     }
@@ -155,12 +175,14 @@ impl Member {
     async fn lead(&mut self, members: BTreeMap<String, Bytes>) -> Result<BTreeMap<String, Bytes>> {
         self.shared.configs.read_to_end().await?;
         let jobs = self.shared.configs.read(|state| state.jobs());
+        let is_current = |metadata: &Bytes| serde_json::from_slice(metadata).is_ok_and(|metadata: Metadata| metadata.release.is_some());
+        let are_all_current = members.values().all(is_current);
         let owned = |metadata: &[u8]| serde_json::from_slice(metadata).map(|metadata: Metadata| metadata.owned).unwrap_or_default();
         let owned = members.into_iter().map(|(member, metadata)| (member, owned(&metadata))).collect();
         let plan = self.assignor.assign(Instant::now(), self.delay, &jobs, owned);
         self.report_held().await;
         let (basis, rejoin_in_ms) = (basis(&jobs), plan.again_in.map(|wait| wait.as_nanos().div_ceil(1_000_000) as u64));
-        let encode = |(member, jobs)| (member, json!(Assignment { jobs, basis, rejoin_in_ms }).to_string().into());
+        let encode = |(member, jobs)| (member, json!(Assignment { jobs, basis, rejoin_in_ms, are_all_current }).to_string().into());
         Ok(plan.assigned.into_iter().map(encode).collect())
     }
 
@@ -184,6 +206,7 @@ impl Member {
         if !matches!(self.shared.health.send_replace(Health::Unhealthy(reason.to_owned())), Health::Unhealthy(_)) {
             tracing::warn!(reason, jobs = self.owned.len(), "group_membership_lost");
         }
+        self.shared.lease.revoke();
         self.owned.clear();
         self.supervisor.assign(Assigned::Jobs(BTreeSet::new())).await;
     }
@@ -194,9 +217,14 @@ impl Session {
         self.confirmed.elapsed() >= self.timeout
     }
 
+    fn confirm(&mut self, lease: &Lease, sent: Instant) {
+        self.confirmed = sent;
+        lease.renew(sent, self.timeout);
+    }
+
     /// Sends heartbeats, also during a rebalance that waits for this worker's jobs to stop.
-    async fn keep_alive(&mut self, rebalancing: &Notify) -> Interruption {
-        let mut pause = self.heartbeat_interval;
+    async fn keep_alive(&mut self, lease: &Lease, rebalancing: &Notify) -> Interruption {
+        let mut pause = self.heartbeat_interval.saturating_sub(self.confirmed.elapsed());
         loop {
             sleep(pause).await;
             let sent = Instant::now();
@@ -209,7 +237,8 @@ impl Session {
                 }
                 Err(interruption) => return interruption,
             }
-            (self.confirmed, pause) = (sent, self.heartbeat_interval);
+            self.confirm(lease, sent);
+            pause = self.heartbeat_interval;
         }
     }
 }

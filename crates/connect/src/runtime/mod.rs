@@ -3,16 +3,19 @@
 //! Workers do not call each other. Any worker writes a request to the config topic, and every worker reacts to what it reads there.
 //! The group leader only assigns jobs, that is, connectors and tasks.
 //!
-//! Reading order: `settings` and `setup` (options); `member` and `assignor` (which jobs run here); `supervisor` and `job` (their
-//! threads); `planning`, `source_task` and `sink_task` (what the threads do); `halts` (partitions that have failed);
+//! Reading order: `settings` and `setup` (options); `member`, `lease` and `assignor` (which jobs run here); `supervisor` and `job` (their
+//! threads); `planning`, `source_task` and `sink_task` (what the threads do); `halts` and `gaps` (stopped partitions);
 //! `publisher` (statuses); `control`, `offsets` and `metrics` (what the REST API calls).
 
 mod assignor;
 pub(crate) mod control;
 mod dead_letters;
+mod destinations;
+pub(crate) mod gaps;
 pub(crate) mod halts;
 pub(crate) mod ignored;
 mod job;
+pub(crate) mod lease;
 mod locations;
 pub(crate) mod log_levels;
 pub(crate) mod member;
@@ -34,7 +37,7 @@ mod topic_creation;
 pub(crate) mod troubles;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use milena_client::admin::Admin;
 use tokio::sync::{Mutex, watch};
@@ -69,6 +72,9 @@ pub(crate) struct Shared {
     pub(crate) local: watch::Sender<BTreeMap<Job, Status>>,
     pub(crate) health: watch::Sender<Health>,
     pub(crate) generation: AtomicI32,
+    pub(crate) lease: lease::Lease,
+    /// Whether a member of the group runs an earlier release than 0.12.0.
+    pub(crate) has_older_workers: AtomicBool,
     /// Makes this worker's changes to connectors take turns.
     pub(crate) control: Mutex<()>,
 }

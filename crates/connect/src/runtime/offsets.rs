@@ -1,6 +1,7 @@
 //! Reads, changes and resets the offsets of a connector (KIP-875).
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use milena_client::admin::{Admin, GroupOffset};
@@ -19,6 +20,7 @@ use crate::{Error, Result, SourceConnector, SourceOffsets};
 
 /// How much longer than their stop timeout the tasks of a stopped connector are awaited.
 const STOP_MARGIN: Duration = Duration::from_secs(2);
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Partitions with their offsets. A null offset deletes the stored one.
 pub(crate) type Offsets = Vec<(Json, Json)>;
@@ -98,6 +100,32 @@ async fn alter_sink(shared: &Shared, setup: &Setup, changes: Option<Offsets>) ->
         return Ok(());
     }
     unless_missing(admin.try_delete_group_offsets(&group, &deleted).await.and_then(|results| results.into_values().collect()))
+}
+
+/// Commits a sink's offsets again from time to time, because a group without members loses them after `offsets.retention.minutes`.
+pub(super) async fn keep_sink_offsets(shared: &Shared, setup: &Setup) -> Infallible {
+    loop {
+        tokio::time::sleep(RECOMMIT_INTERVAL).await;
+        if let Err(error) = recommit(shared, setup).await {
+            tracing::warn!(%error, "offset_commit_failed");
+        }
+    }
+}
+
+async fn recommit(shared: &Shared, setup: &Setup) -> Result<()> {
+    shared.statuses.read_to_end().await?;
+    if shared.statuses.read(|state| state.of(setup.name()).any(|(job, status)| job.task.is_some() && status.state == State::Running)) {
+        return Ok(());
+    }
+    let consumer = sink_task::clients(shared, setup, setup.name())?.consumer;
+    let _turn = shared.take_turn().await?;
+    let offsets = sink_offsets(shared, setup).await?;
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    let offsets = offsets.into_iter().map(|(partition, stored)| (partition, stored.offset, stored.metadata));
+    // The coordinator refuses it while the group has members, which keep the offsets themselves.
+    consumer.commit_for(consumer.get("group.id").unwrap_or_default(), offsets).await.map(drop)
 }
 
 /// The offsets of a sink's group, read with the address and the credentials of its consumer.

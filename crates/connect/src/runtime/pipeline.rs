@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_connect_api::support::{Loss, Placeholder, RepairMark, SinkAbilities, WHOLE_KEY};
 use milena_support::Backoff;
 use tokio::time::Instant;
 
@@ -28,6 +29,9 @@ pub(super) struct Pipeline {
     transforms: Chain,
     /// The last consumed topic, so that its records share the name.
     topic: Arc<str>,
+    /// For a sink that cannot keep a row's earlier values.
+    refused_placeholder: Option<Placeholder>,
+    drops_end_markers: bool,
 }
 
 pub(super) struct Stage {
@@ -54,8 +58,13 @@ pub(super) struct Serialized {
 }
 
 impl Pipeline {
-    pub(super) fn new(shared: &Shared, config: &Config, defaults: Defaults<'_>) -> Result<Self> {
+    /// Also applies `inexact.fields` to the task's thread. A source has no `sink`.
+    pub(super) fn new(shared: &Shared, config: &Config, defaults: Defaults<'_>, sink: Option<SinkAbilities>) -> Result<Self> {
+        Loss::accept(config, if sink.is_some_and(|sink| !sink.reads_keys) { &[WHOLE_KEY] } else { &[] });
+        let placeholder = config.get("unavailable.value.placeholder").unwrap_or(Placeholder::TEXT);
         Ok(Self {
+            refused_placeholder: sink.filter(|sink| !sink.keeps_earlier_values).map(|_| Placeholder::new(placeholder)),
+            drops_end_markers: sink.is_some_and(|sink| !sink.follows_repairs),
             key: Self::converter(shared, config, "key.converter", defaults)?,
             value: Self::converter(shared, config, "value.converter", defaults)?,
             header: Self::converter(shared, config, "header.converter", defaults)?,
@@ -81,6 +90,7 @@ impl Pipeline {
 
     /// Transforms a source's record and appends its bytes to `buffer`. `None` if it was filtered out.
     pub(super) fn serialize(&mut self, record: Record, buffer: &mut Vec<u8>) -> Result<Option<Serialized>, Rejection> {
+        Loss::enter(&record.topic);
         let Some(Record { topic, partition, timestamp, key, value, headers, .. }) = self.transform(record)? else { return Ok(None) };
         let (key, value) = (self.key.encode(&topic, &key, buffer)?, self.value.encode(&topic, &value, buffer)?);
         let headers = headers.into_iter().map(|header| Ok((header.name, self.header.encode(&topic, &header.value, buffer)?)));
@@ -93,6 +103,7 @@ impl Pipeline {
         if *self.topic != *topic {
             self.topic = topic.into();
         }
+        Loss::enter(&self.topic);
         let header = |(name, value): (&[u8], Option<&[u8]>)| {
             Ok(Header { name: crate::lossy_text(name), value: self.header.decode(topic, value.map(Bytes::copy_from_slice))? })
         };
@@ -102,7 +113,14 @@ impl Pipeline {
         record.offset = Some(consumed.offset());
         record.timestamp = Some(consumed.timestamp()).filter(|millis| *millis >= 0);
         record.headers = consumed.headers().map(header).collect::<Result<_, _>>()?;
-        self.transform(record)
+        if self.drops_end_markers && RepairMark::ending(&record).is_some() {
+            return Ok(None);
+        }
+        let record = self.transform(record)?;
+        if let Some((placeholder, record)) = self.refused_placeholder.as_ref().zip(record.as_ref()) {
+            placeholder.check_absent(&record.value).map_err(|error| Rejection { stage: "TASK_PUT", class: String::new(), error })?;
+        }
+        Ok(record)
     }
 
     fn transform(&mut self, record: Record) -> Result<Option<Record>, Rejection> {

@@ -13,6 +13,14 @@ use crate::{Error, Planner, Properties, Result, migration};
 
 /// Runs until it fails or is cancelled.
 pub(super) async fn run(context: &JobContext, setup: &Setup) -> Result<()> {
+    tokio::select! {
+        biased;
+        result = follow_target(context, setup) => result,
+        never = super::offsets::keep_sink_offsets(&context.shared, setup), if !setup.plugin.is_source() => match never {},
+    }
+}
+
+async fn follow_target(context: &JobContext, setup: &Setup) -> Result<()> {
     let (shared, name) = (&*context.shared, &context.job.connector);
     let has_stale_tasks = || shared.configs.read(|state| !state.task_configs(name).is_empty() && state.current_tasks(name).is_none());
     migration::before_planning(shared, setup).await?;

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use milena_connect_api::support::INEXACT_FIELDS;
+
 use super::halts::{Halts, SKIP_RECORDS};
 use super::pipeline::Pipeline;
 use super::settings::{ALLOWED_LOCATIONS, Mode};
@@ -42,6 +44,7 @@ const COMMON: &[Key] = &[
     Key::with_default("transforms", Kind::List, "", "The aliases of the transforms, in order."),
     Key::with_default("predicates", Kind::List, "", "The aliases of the predicates."),
     crate::migration::OUTPUT_VERSION,
+    INEXACT_FIELDS,
     Key::with_default("errors.tolerance", Kind::Choice(&["none", "all"]), "none", "Whether a bad record fails the task or is skipped."),
     Key::with_default("errors.retry.timeout", Kind::Integer(-1, i64::MAX), "0", "How many milliseconds a retriable call is retried."),
     Key::with_default("errors.retry.delay.max.ms", Kind::POSITIVE, "60000", "The longest delay between those retries."),
@@ -112,6 +115,7 @@ impl Setup {
         for option in ["key.converter", "value.converter", "header.converter"] {
             checks.push((option, Pipeline::converter(shared, &self.config, option, &[]).map(drop)));
         }
+        checks.push(("connector.class", super::ignored::check_spelling(self, &shared.plugins)));
         checks.push((SKIP_RECORDS.name, Halts::new(&self.config).map(drop)));
         match &self.plugin.role {
             Role::Source(source) => checks.extend(self.check_source(shared, &**source)),

@@ -12,13 +12,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::dead_letters::DeadLetters;
+use super::gaps::{self, Gap};
 use super::halts::Halts;
 use super::job::JobContext;
 use super::pipeline::{Pipeline, Tolerance};
 use super::setup::Setup;
 use super::stamp::Stamp;
 use crate::config::clients::Clients;
-use crate::plugins::Role;
 use crate::storage::statuses::State;
 use crate::storage::topics;
 use crate::{Error, FlushReason, Result, Sink, SinkConnector, SinkOffsets, TopicPartition, stable_hash};
@@ -26,6 +26,7 @@ use crate::{Error, FlushReason, Result, Sink, SinkConnector, SinkOffsets, TopicP
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
 /// How soon a sink with `topics.regex` finds a new topic.
 const TOPIC_DISCOVERY_MS: &str = "15000";
+const DEFAULT_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 const LAG_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A rebalance, which waits until the sender is dropped.
@@ -90,9 +91,7 @@ pub(super) fn clients(shared: &super::Shared, setup: &Setup, client_id: &str) ->
     let mut clients = setup.clients(shared, |mut clients| {
         let consumer = clients.consumer.set("group.id", format!("connect-{}", setup.name())).set("auto.offset.reset", "earliest");
         clients.consumer = consumer.set("client.id", format!("connector-consumer-{client_id}"));
-        if matches!(&setup.plugin.role, Role::Sink(connector) if connector.reads_committed()) {
-            clients.consumer = clients.consumer.set("isolation.level", "read_committed");
-        }
+        clients.consumer = clients.consumer.set("isolation.level", "read_committed");
         for (name, value) in setup.implied.iter().filter_map(|(name, value)| Some((name.strip_prefix("consumer.override.")?, value))) {
             clients.consumer = clients.consumer.set(name, *value);
         }
@@ -106,11 +105,17 @@ pub(super) fn clients(shared: &super::Shared, setup: &Setup, client_id: &str) ->
     Ok(clients)
 }
 
+/// How long a task can stand still without losing its partitions. Its last heartbeat may be a third of the session timeout old.
+pub(super) fn max_pause(shared: &super::Shared, setup: &Setup) -> Duration {
+    let configured = clients(shared, setup, "").ok().and_then(|clients| clients.consumer.get("session.timeout.ms")?.trim().parse().ok());
+    configured.map_or(DEFAULT_SESSION_TIMEOUT, Duration::from_millis) / 3 * 2
+}
+
 impl<'a> SinkTask<'a> {
     async fn start(context: &'a JobContext, setup: &'a Setup, connector: &'a dyn SinkConnector) -> Result<Self> {
         let (shared, config) = (&*context.shared, &setup.config);
         let clients = clients(shared, setup, &context.job.to_string())?;
-        let mut consumer = clients.consumer.consumer()?;
+        let mut consumer = Consumer::new(clients.consumer.consumer_config()?.fail_out_of_range())?;
         match config.get("topics.regex") {
             Some(pattern) => consumer.subscribe_regex(pattern)?,
             None => consumer.subscribe(config.list("topics"))?,
@@ -128,7 +133,12 @@ impl<'a> SinkTask<'a> {
             topic_ids: BTreeMap::new(),
             assigned_at: SinkOffsets::new(),
             notes: BTreeMap::new(),
-            pipeline: Pipeline::new(shared, config, &[&setup.implied, connector.converter_defaults()].concat())?,
+            pipeline: Pipeline::new(
+                shared,
+                config,
+                &[&setup.implied, connector.converter_defaults()].concat(),
+                Some(connector.abilities(config)),
+            )?,
             tolerance: Tolerance::new(config, context.metrics.clone())?,
             consumer,
             dead_letters: DeadLetters::open(config, &clients).await?,
@@ -148,26 +158,56 @@ impl<'a> SinkTask<'a> {
         loop {
             let wait = self.commit_at.saturating_duration_since(Instant::now()).clamp(POLL_TIMEOUT / 10, POLL_TIMEOUT);
             tokio::select! {
-                biased;
-                () = context.stopping() => return Ok(()),
-                Some((rebalance, _done)) = notices.recv() => self.on_rebalance(&rebalance).await?,
-                () = context.paused(!self.paused) => self.toggle_pause().await?,
-                polled = self.consumer.poll(wait) => match polled {
-                    Ok(records) if self.paused && records.is_empty() => {}
-                    Ok(records) => self.deliver(records).await?,
-                    Err(error) if error.is_retriable() => tracing::warn!(%error, "poll_failed"),
-                    Err(error) => match error.partition().cloned() {
-                        Some(partition) => self.halt(&partition, None, error.into())?,
-                        None => return Err(error.into()),
-                    },
-                },
+                           biased;
+                           () = context.stopping() => {
+            self.pass_markers();
+            return Ok(());
             }
+                           Some((rebalance, _done)) = notices.recv() => self.on_rebalance(&rebalance).await?,
+                           () = context.paused(!self.paused) => self.toggle_pause().await?,
+                           polled = self.consumer.poll(wait) => match polled {
+                               Ok(records) if self.paused && records.is_empty() => {}
+                               Ok(records) => self.deliver(records).await?,
+                               Err(error) => self.on_poll_error(error).await?,
+                           },
+                       }
             if Instant::now() >= self.commit_at {
+                self.pass_markers();
                 self.commit(FlushReason::Commit).await?;
             }
             if Instant::now() >= measure_at {
                 measure_at = Instant::now() + LAG_INTERVAL;
                 self.supervise_partitions()?;
+            }
+        }
+    }
+
+    async fn on_poll_error(&mut self, error: milena_client::Error) -> Result<()> {
+        if let Some(partition) = gaps::out_of_range(&error) {
+            let has_begun = self.consumed.contains_key(&partition) || self.assigned_at.contains_key(&partition);
+            return match gaps::resolve(&self.consumer, &self.halts, &partition, has_begun).await? {
+                Gap::Open(error) => self.halt(&partition, None, error),
+                Gap::Passed(count) => {
+                    self.context.metrics.records_skipped.add(count);
+                    Ok(())
+                }
+            };
+        }
+        match error.partition().cloned() {
+            _ if error.is_retriable() => tracing::warn!(%error, "poll_failed"),
+            Some(partition) => self.halt(&partition, None, error.into())?,
+            None => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Counts markers and aborted records as consumed, and a partition's first position. Only a deleted range after those is a gap.
+    fn pass_markers(&mut self) {
+        for (partition, position) in self.consumer.positions() {
+            let is_at_end = self.consumer.current_lag(&partition) == Some(0);
+            if is_at_end && self.consumed.get(&partition).or(self.assigned_at.get(&partition)) < Some(&position.offset) {
+                self.durable.entry(partition.clone()).or_insert(position.offset);
+                self.consumed.insert(partition, position.offset);
             }
         }
     }

@@ -4,6 +4,7 @@ mod isolation;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_client::{Delivery, ErrorKind as ClientErrorKind, Producer};
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::isolation::Pending;
+use super::destinations::TaskDestinations;
 use super::job::JobContext;
 use super::pipeline::{Pipeline, Rejection, Retries, Serialized, Tolerance};
 use super::setup::Setup;
@@ -18,6 +20,7 @@ use super::topic_creation::TopicCreation;
 use crate::config::clients::{ClientProperties, Clients};
 use crate::storage::offsets::OffsetStore;
 use crate::storage::statuses::State;
+use crate::transform::Chain;
 use crate::{Error, Record, Result, Source, SourceBatch, SourceConnector, SourceOffsets};
 
 /// Bounds how late a task notices a pause, an acknowledgement or a due commit.
@@ -124,8 +127,16 @@ impl<'a> SourceTask<'a> {
             Guarantee::Transactions(_) | Guarantee::ConnectorTransactions => transactional_producer(context, &clients, connector).await?,
         };
         let offsets = store.read(&context.job.connector).await?;
-        let pipeline = Pipeline::new(shared, config, &setup.implied)?;
-        let source = connector.start(context.task_context(setup), offsets).await?;
+        let pipeline = Pipeline::new(shared, config, &setup.implied, None)?;
+        let admin = clients.admin.admin()?;
+        let mut task = context.task_context(setup);
+        task.destinations = Some(Arc::new(TaskDestinations {
+            transforms: Chain::new(config, &shared.plugins)?.into(),
+            creation: TopicCreation::new(admin.clone(), rules.clone()).into(),
+            producer: producer.clone(),
+            admin: admin.clone(),
+        }));
+        let source = connector.start(task, offsets).await?;
         Ok(Self {
             context,
             source,
@@ -133,7 +144,7 @@ impl<'a> SourceTask<'a> {
             tolerance: Tolerance::new(config, context.metrics.clone())?,
             producer,
             max_request_size: max_request_size.unwrap_or(DEFAULT_MAX_REQUEST_SIZE),
-            topics: TopicCreation::new(clients.admin.admin()?, rules),
+            topics: TopicCreation::new(admin, rules),
             store,
             guarantee,
             in_flight: VecDeque::new(),

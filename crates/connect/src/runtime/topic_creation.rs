@@ -16,6 +16,7 @@ pub(super) struct TopicCreation {
     existing: BTreeSet<String>,
 }
 
+#[derive(Clone)]
 pub(super) struct Rule {
     /// What the topic must match, and what it must not. `None` for the default rule, which comes last.
     filter: Option<(Regex, Regex)>,

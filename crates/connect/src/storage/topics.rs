@@ -61,14 +61,27 @@ impl InternalTopic {
         if !self.require_compaction {
             return Ok(());
         }
-        let described = admin.describe_configs(&[ConfigResource::topic(&self.name)]).await?;
-        let policy = described.into_values().flatten().flatten().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value);
-        match policy.filter(|policy| policy != "compact") {
+        match cleanup_policy(admin, &self.name).await?.filter(|policy| policy != "compact") {
             None => Ok(()),
             Some(policy) => Err(Error::config(format_args!(
                 "the topic {} has cleanup.policy={policy}, with which retention would delete its state; set cleanup.policy=compact",
                 self.name
             ))),
+        }
+    }
+}
+
+/// Of a topic that exists. `None` without permission to describe its options.
+pub(crate) async fn cleanup_policy(admin: &Admin, name: &str) -> Result<Option<String>> {
+    let deadline = Instant::now() + PROPAGATION_TIMEOUT;
+    loop {
+        match admin.describe_configs(&[ConfigResource::topic(name)]).await?.into_values().next().transpose() {
+            Ok(entries) => {
+                return Ok(entries.into_iter().flatten().find(|entry| entry.name == "cleanup.policy").and_then(|entry| entry.value));
+            }
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => return Ok(None),
+            Err(error) if error.is_retriable() && Instant::now() < deadline => tokio::time::sleep(PROPAGATION_POLL).await,
+            Err(error) => return Err(error.into()),
         }
     }
 }

@@ -2,10 +2,10 @@
 
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
-use crate::{Config, Data, Decimal, Error, Key, Kind, Record, Result, Schema, Type, Value};
-use milena_connect_api::support::{Alteration, Scalar};
+use crate::{Config, Data, Error, Key, Kind, Record, Result, Schema, Type, Value};
+use milena_connect_api::support::{Loss, Scalar, WHOLE_VALUE};
 
-const INEXACT: Alteration = Alteration { change: "Cast changed a value that its new type cannot hold", remedy: "cast it to a wider type" };
+const INEXACT: Loss = Loss { change: "the new type cannot hold the value", remedy: "cast it to another type" };
 
 pub(super) struct Cast {
     whole: Option<Schema>,
@@ -35,18 +35,18 @@ impl Sided for Cast {
         Ok(cast)
     }
 
-    fn apply(&self, data: Data, record: &mut Record) -> Result<Data> {
+    fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
         let convert = |data, target: &Schema, field: &str| {
             retype(data, target.clone(), |value| {
                 let result = cast(value, target.kind())?;
-                if !is_exact(value, &result) {
-                    INEXACT.report(Some(&record.topic), field);
+                if !is_intended(value, &result) {
+                    INEXACT.check(field)?;
                 }
                 Ok(result)
             })
         };
         if let Some(target) = &self.whole {
-            return convert(data, target, "");
+            return convert(data, target, WHOLE_VALUE);
         }
         let mut fields = Fields::of(data, self.null_to_default)?;
         for (name, target) in &self.fields {
@@ -90,32 +90,25 @@ pub(super) fn cast(value: &Value, target: &Type) -> Result<Value> {
     })
 }
 
-/// Whether `result` of [`cast`] means what `value` does. A float means its shortest text, or its exact value.
-pub(super) fn is_exact(value: &Value, result: &Value) -> bool {
-    let (old, new) = match (value, result) {
-        (_, Value::String(_)) => return true,
-        (Value::String(text), Value::Boolean(flag)) => return text.trim().eq_ignore_ascii_case(if *flag { "true" } else { "false" }),
-        _ => (value.scalar(), result.scalar()),
+/// Whether `result` of [`cast`] differs from `value` only as its type demands: an integer has no fraction, and a float rounds one.
+fn is_intended(value: &Value, result: &Value) -> bool {
+    let whole = |value: &Value| match (value, value.scalar()) {
+        (Value::Decimal(decimal), _) => decimal.to_string().split('.').next()?.parse::<i128>().ok(),
+        (_, Some(Scalar::Integer(integer))) => Some(integer.into()),
+        (_, Some(Scalar::Float(float))) => float.is_finite().then_some(float as i128),
+        (_, None) => None,
     };
-    match (old, new) {
-        (Some(Scalar::Integer(old)), Some(Scalar::Integer(new))) => old == new,
-        (Some(Scalar::Float(old)), Some(Scalar::Float(new))) if old == new || old.is_nan() && new.is_nan() => true,
-        (Some(Scalar::Integer(integer)), Some(Scalar::Float(float))) | (Some(Scalar::Float(float)), Some(Scalar::Integer(integer))) => {
-            float.fract() == 0.0 && float as i128 == i128::from(integer)
+    let is_finite = |value: &Value| value.to_string().trim().parse::<f64>().is_ok_and(f64::is_finite);
+    match (value, result) {
+        (_, Value::String(_)) => true,
+        (Value::String(text), Value::Boolean(flag)) => text.trim().eq_ignore_ascii_case(if *flag { "true" } else { "false" }),
+        (_, Value::Boolean(flag)) => {
+            *flag || value.to_string().parse::<f64>().map_or(*value == Value::Boolean(false), |number| number == 0.0)
         }
-        _ => match (decimal(value), decimal(result)) {
-            (Some(old), Some(new)) => new.with_scale(old.scale()) == Ok(old),
-            (old, new) => old.is_none() && new.is_none(),
-        },
-    }
-}
-
-/// `None` for NaN and infinity.
-fn decimal(value: &Value) -> Option<Decimal> {
-    match value {
-        Value::Boolean(flag) => u8::from(*flag).to_string().parse().ok(),
-        Value::String(text) => text.trim().parse().ok(),
-        _ => value.to_string().parse().ok(),
+        (_, Value::Float32(_) | Value::Float64(_)) if matches!(value.scalar(), Some(Scalar::Integer(_))) => whole(value) == whole(result),
+        (_, Value::Float32(_) | Value::Float64(_)) => is_finite(result) || !is_finite(value),
+        (Value::String(_), _) => true,
+        _ => whole(value) == whole(result),
     }
 }
 

@@ -1,10 +1,8 @@
 //! One view of structs and of maps with string keys, so that each transform is written once.
 
-use milena_connect_api::support::Alteration;
+use milena_connect_api::support::is_near_miss;
 
 use crate::{Data, Error, Field, Result, Schema, Struct, Value};
-
-const REPLACED: Alteration = Alteration::null_to_default("set replace.null.with.default=false for each transform that has this option");
 
 pub(super) struct Fields {
     /// The struct's schema; `None` for a map.
@@ -20,8 +18,7 @@ impl Fields {
             Value::Struct(value) => {
                 let (schema, values) = value.into_parts();
                 let entries = schema.fields().iter().zip(values).map(|(field, value)| {
-                    let value =
-                        if null_to_default && value == Value::Null { REPLACED.or_default(&schema, field, &value).clone() } else { value };
+                    let value = field.schema.default_value().filter(|_| null_to_default && value == Value::Null).cloned().unwrap_or(value);
                     (field.name.clone(), Data::new(field.schema.clone(), value))
                 });
                 Ok(Self { entries: entries.collect(), schema: Some(data.schema.unwrap_or(schema)) })
@@ -39,6 +36,19 @@ impl Fields {
 
     pub(super) fn get_mut(&mut self, name: &str) -> Option<&mut Data> {
         self.entries.iter_mut().find(|(known, _)| known == name).map(|(_, data)| data)
+    }
+
+    /// Fails if one of the `hidden` names is missing and looks like a misspelling of a field, which would then be passed on.
+    pub(super) fn check_spelling(&self, hidden: &[String]) -> Result<()> {
+        let names = || self.entries.iter().map(|(name, _)| name);
+        for missing in hidden.iter().filter(|name| !names().any(|present| present == *name)) {
+            if let Some(real) = names().find(|real| is_near_miss(missing, real) && !hidden.contains(real)) {
+                return Err(Error::config(format_args!(
+                    "the record has no field {missing}, but has {real:?}; correct the name, or remove it"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// A missing field is null in a map, and an error in a struct.

@@ -14,7 +14,7 @@ use crate::{Config, Data, Error, Key, Kind, Plugins, Predicate, Record, Result, 
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms";
 const NULL_TO_DEFAULT: Key =
-    Key::with_default("replace.null.with.default", Kind::Boolean, "true", "Whether a null field is replaced by its schema's default.");
+    Key::with_default("replace.null.with.default", Kind::Boolean, "false", "Whether a null field is replaced by its schema's default.");
 
 /// The transforms of one task, in order.
 pub(crate) struct Chain(Vec<Step>);
@@ -63,6 +63,9 @@ impl Step {
             }
             Some(_) => return Err(config.invalid(&format!("{prefix}predicate"), "an alias listed in predicates")),
             None if options.flag("negate") => return Err(about(Error::config("negate needs a predicate"))),
+            None if factory.class == format!("{PACKAGE}.Filter") => {
+                return Err(about(Error::config("Filter drops every record unless it has a predicate; it does not evaluate conditions")));
+            }
             None => None,
         };
         Ok(Self { alias: alias.to_owned(), class: factory.class.clone(), transform: factory.build(options).map_err(about)?, predicate })

@@ -203,6 +203,7 @@ impl Sided for MaskField {
 
     fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
         let mut fields = Fields::of(data, self.null_to_default)?;
+        fields.check_spelling(&self.fields)?;
         for (name, data) in fields.entries.iter_mut().filter(|(name, _)| self.fields.contains(name)) {
             data.value = self.mask(&data.value).map_err(|error| error.context(format_args!("field {name}")))?;
         }
@@ -263,6 +264,7 @@ impl Sided for ReplaceField {
 
     fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
         let mut fields = Fields::of(data, self.null_to_default)?;
+        fields.check_spelling(&self.exclude)?;
         fields.entries.retain(|(name, _)| !self.exclude.contains(name) && (self.include.is_empty() || self.include.contains(name)));
         for (name, _) in &mut fields.entries {
             if let Some((_, new)) = self.renames.iter().find(|(old, _)| old == name) {

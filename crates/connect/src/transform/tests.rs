@@ -129,28 +129,31 @@ fn bad_options_and_records_are_errors() {
 }
 
 #[test]
-fn a_null_that_becomes_its_default_is_reported() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    // With only one dispatcher, `tracing` lets another test's thread disable the event for all.
-    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
-    let _logging = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
-    let envelope = |name: &str| {
+fn a_null_becomes_its_default_only_on_request() {
+    let read = |payload: &str| {
         let field = r#"{"type":"int32","optional":true,"default":5,"field":"n"}"#;
-        format!(r#"{{"schema":{{"type":"struct","name":"{name}","fields":[{field}]}},"payload":{{"n":null}}}}"#)
+        json(true).decode("", Some(format!(r#"{{"schema":{{"type":"struct","fields":[{field}]}},"payload":{payload}}}"#).into())).unwrap()
     };
-    let keeping = |name| {
-        let config = Config::new(properties(&[("replace.null.with.default", "false")]), &[]);
-        Plugins::builtin().converter("Json").unwrap().build(config).unwrap().decode("", Some(envelope(name).into())).unwrap()
-    };
-    let extract =
-        |options, name| chain("ExtractField$Value", options).unwrap().apply(Record::new("t", keeping(name))).unwrap().unwrap().value;
-    assert_eq!(extract("field=n;replace.null.with.default=false", "NullKept").value, crate::Value::Null);
-    assert_eq!(extract("field=n", "NullTransformed").value, 5.into());
-    assert_eq!(text(&keeping("NullWritten"), false), r#"{"n":5}"#);
-    assert_eq!(json(true).decode("", Some(envelope("NullRead").into())).unwrap().value.to_string(), "Struct{n=5}");
-    let log = std::fs::read_to_string(log.path()).unwrap();
-    let reports = |name| log.lines().filter(|line| line.contains(name) && line.contains("replace.null.with.default=false")).count();
-    assert_eq!(["NullKept", "NullTransformed", "NullWritten", "NullRead"].map(reports), [0, 1, 1, 1], "{log}");
+    let null = read(r#"{"n":null}"#);
+    let extract = |options| chain("ExtractField$Value", options).unwrap().apply(Record::new("t", null.clone())).unwrap().unwrap().value;
+    assert_eq!(extract("field=n").value, crate::Value::Null);
+    assert_eq!(extract("field=n;replace.null.with.default=true").value, 5.into());
+    assert_eq!(text(&null, false), r#"{"n":null}"#);
+    assert_eq!(text(&read("{}"), false), r#"{"n":5}"#);
+}
+
+#[test]
+fn a_misspelt_field_is_not_passed_on_unmasked() {
+    let row = || Record::new("t", json(false).decode("", Some(r#"{"email":"a","id":1}"#.into())).unwrap());
+    for (class, option) in [("MaskField$Value", "fields"), ("ReplaceField$Value", "exclude")] {
+        let fails = |field| chain(class, &format!("{option}={field}")).unwrap().apply(row()).is_err();
+        assert_eq!(["emial", "Email", "email", "ip", "email,emails"].map(fails), [true, true, false, false, false]);
+    }
+}
+
+#[test]
+fn a_filter_needs_a_predicate() {
+    assert!(chain("Filter", "condition=x").err().unwrap().to_string().contains("drops every record"));
 }
 
 #[test]
@@ -177,22 +180,23 @@ fn an_invalid_date_becomes_another_only_on_request() {
 }
 
 #[test]
-fn a_cast_knows_whether_it_is_exact() {
+fn a_cast_fails_if_it_would_give_another_value() {
     let decimal = |text: &str| crate::Value::Decimal(text.parse().unwrap());
     let cases = [
-        // the value, a type that holds it, and one that does not
-        (i64::from(i32::MAX).into(), crate::Type::Float64, crate::Type::Float32),
-        (i64::MAX.into(), crate::Type::String, crate::Type::Float64),
-        (0.1_f64.into(), crate::Type::Float32, crate::Type::Int64),
-        (1e300_f64.into(), crate::Type::Float64, crate::Type::Float32),
-        (f64::NAN.into(), crate::Type::Float32, crate::Type::Int32),
-        (decimal("12.00"), crate::Type::Int8, crate::Type::Boolean),
-        (decimal("99999999999.5"), crate::Type::Float64, crate::Type::Int32),
-        ("1".into(), crate::Type::Float32, crate::Type::Boolean),
-        ("16777217".into(), crate::Type::Int32, crate::Type::Float32),
+        // the value, a type that takes it, and one that does not
+        (i64::from(i32::MAX).into(), "float64", "float32"),
+        (3_000_000_000_i64.into(), "int64", "int32"),
+        (i64::MAX.into(), "string", "float64"),
+        (0.1_f64.into(), "int64", "boolean"),
+        (1e300_f64.into(), "float64", "float32"),
+        (f64::NAN.into(), "float32", "int32"),
+        (decimal("300.70"), "int16", "int8"),
+        (decimal("99999999999.5"), "float32", "int32"),
+        ("1".into(), "float32", "boolean"),
     ];
     for (value, wide, narrow) in cases {
-        let is_exact = |kind| cast::is_exact(&value, &cast::cast(&value, kind).unwrap());
-        assert!(is_exact(&wide) && !is_exact(&narrow), "{value}");
+        let record = Record::new("t", Data { schema: None, value });
+        let passes = |kind| chain("Cast$Value", &format!("spec={kind}")).unwrap().apply(record.clone()).is_ok();
+        assert!(passes(wide) && !passes(narrow), "{:?}", record.value);
     }
 }

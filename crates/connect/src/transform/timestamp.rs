@@ -1,6 +1,6 @@
 //! `TimestampConverter`: converts between text, Unix times and the logical date and time types.
 
-use milena_connect_api::support::{Alteration, TimeFormat};
+use milena_connect_api::support::{Loss, TimeFormat, WHOLE_VALUE};
 
 use super::fields::{Fields, retype};
 use super::{NULL_TO_DEFAULT, Sided};
@@ -16,16 +16,12 @@ const UNITS: [(&str, i128); 5] = [
     ("io.debezium.time.NanoTime", 1),
 ];
 
-const OTHER_UNIT: Alteration =
-    Alteration { change: "a time was read in another unit than its schema names", remedy: "set unix.precision to the field's unit" };
-const CUT: Alteration = Alteration { change: "TimestampConverter cut a time to milliseconds", remedy: "leave the field as it is" };
-const IGNORED: Alteration = Alteration {
-    change: "TimestampConverter ignored digits after the pattern, such as a fraction or a zone offset",
-    remedy: "add them to format",
-};
-const MISREAD_FRACTION: Alteration = Alteration {
+const OTHER_UNIT: Loss =
+    Loss { change: "the time would be read in another unit than its schema names", remedy: "set unix.precision to the field's unit" };
+const IGNORED: Loss = Loss { change: "the pattern would ignore digits of the text, such as a zone offset", remedy: "add them to format" };
+const MISREAD_FRACTION: Loss = Loss {
     change: "the letter S counts milliseconds, so the digits after the second have another value in the text",
-    remedy: "use SSS, and texts with three digits after the second",
+    remedy: "use SSS and texts with three digits after the second",
 };
 
 pub(super) struct TimestampConverter {
@@ -83,14 +79,14 @@ impl Sided for TimestampConverter {
         })
     }
 
-    fn apply(&self, data: Data, record: &mut Record) -> Result<Data> {
+    fn apply(&self, data: Data, _: &mut Record) -> Result<Data> {
         let convert = |data: Data| {
             let unit = data.schema.as_ref().and_then(|schema| UNITS.iter().find(|(name, _)| schema.name() == Some(name)));
             retype(data, self.target.clone(), |value| {
                 let millis = self.read(value)?;
                 let result = self.write(millis)?;
-                if let Some(alteration) = self.alteration(unit.map(|(_, nanos)| *nanos), [value, &result], millis) {
-                    alteration.report(Some(&record.topic), self.field.as_deref().unwrap_or_default());
+                if let Some(loss) = self.loss(unit.map(|(_, nanos)| *nanos), [value, &result], millis) {
+                    loss.check(self.field.as_deref().unwrap_or(WHOLE_VALUE))?;
                 }
                 Ok(result)
             })
@@ -106,7 +102,7 @@ impl Sided for TimestampConverter {
 
 impl TimestampConverter {
     /// How the conversion of `value` to `result`, which stand for `millis`, has changed the time. `unit_nanos` is that of its schema.
-    fn alteration(&self, unit_nanos: Option<i128>, [value, result]: [&Value; 2], millis: i64) -> Option<Alteration> {
+    fn loss(&self, unit_nanos: Option<i128>, [value, result]: [&Value; 2], millis: i64) -> Option<Loss> {
         let has_other_fraction = |value: &Value| match (value, self.decimal_mark, millis.rem_euclid(1000)) {
             (Value::String(text), Some(mark), fraction @ 1..) => !text.contains(format!("{mark}{fraction:03}").trim_end_matches('0')),
             _ => false,
@@ -114,17 +110,17 @@ impl TimestampConverter {
         match value {
             Value::Int64(_) if unit_nanos.is_some_and(|nanos| nanos != self.unit_nanos) => Some(OTHER_UNIT),
             _ if has_other_fraction(value) || has_other_fraction(result) => Some(MISREAD_FRACTION),
-            Value::String(text) if self.ignores_last_digits(text, millis) => Some(IGNORED),
-            Value::Int64(units) if i128::from(*units) * self.unit_nanos % NANOS_PER_MILLI != 0 => Some(CUT),
+            Value::String(text) if !matches!(result, Value::Date(_)) && self.ignores_last_digits(text, millis) => Some(IGNORED),
             _ => None,
         }
     }
 
-    /// Whether `text` is also read as `millis` without the value of its last digit other than zero.
+    /// Whether `text` is also read as `millis` without the value of its last digit other than zero. A pattern may cut a fraction.
     fn ignores_last_digits(&self, text: &str, millis: i64) -> bool {
         let Some(at) = text.rfind(|character| matches!(character, '1'..='9')) else { return false };
         let changed = [&text[..at], "0", &text[at + 1..]].concat();
-        self.format.as_ref().is_some_and(|format| self.parse(format, &changed).is_ok_and(|other| other == millis))
+        let is_fraction = text[..at].trim_end_matches(|character: char| character.is_ascii_digit()).ends_with(['.', ',']);
+        !is_fraction && self.format.as_ref().is_some_and(|format| self.parse(format, &changed).is_ok_and(|other| other == millis))
     }
 
     fn parse(&self, format: &TimeFormat, text: &str) -> Result<i64> {

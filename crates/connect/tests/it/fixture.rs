@@ -104,6 +104,15 @@ impl Cluster {
         self.take(topic, 0, count).await.iter().map(|record| text(record.value())).collect()
     }
 
+    /// Those that one poll returns from the start of all partitions.
+    pub(crate) async fn all_values(&self, topic: &str) -> Vec<String> {
+        let config = ConsumerConfig::new(&self.0).auto_offset_reset(OffsetReset::Earliest).isolation_level(IsolationLevel::ReadCommitted);
+        let mut consumer = Consumer::new(config).unwrap();
+        let count = consumer.partition_count(topic).await.unwrap();
+        consumer.assign((0..count).map(|index| TopicPartition::new(topic, index))).unwrap();
+        consumer.poll(Duration::from_secs(1)).await.unwrap().iter().map(|record| text(record.value())).collect()
+    }
+
     /// The group's offsets, in the order of their partitions.
     pub(crate) async fn group_offsets(&self, group: &str) -> Vec<i64> {
         self.admin().list_group_offsets(group).await.unwrap().into_values().map(|committed| committed.offset).collect()

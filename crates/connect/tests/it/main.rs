@@ -2,6 +2,7 @@
 
 mod distributed;
 mod fixture;
+mod gaps;
 mod metrics;
 mod migration;
 mod mirror_faults;

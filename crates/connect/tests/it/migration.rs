@@ -70,14 +70,16 @@ async fn dialect(scene: &Scene, worker: &Worker) -> Json {
 }
 
 /// The connector's last output record must be one with which a worker of 0.11.0 guesses nothing.
-async fn expect_migrated(scene: &Scene) {
+async fn expect_migrated(scene: &Scene, is_legacy: bool) {
     let topic = scene.expand("{id}-configs");
     let ends = scene.cluster.admin().list_offsets(&[TopicPartition::new(&topic, 0)], milena_client::admin::OffsetSpec::Latest).await;
     let end = ends.unwrap().into_values().next().unwrap().unwrap().unwrap().offset;
     let records = scene.cluster.take(&topic, 0, end.try_into().unwrap()).await;
     let last = records.iter().rfind(|record| text(record.key()) == scene.expand("output-version-{id}")).unwrap();
-    let expected = json!({ "version": 2, "legacy": false, "rounds": false, "later_defaults": true });
-    assert_eq!(serde_json::from_slice::<Json>(last.value().unwrap()).unwrap(), expected);
+    let stored = serde_json::from_slice::<Json>(last.value().unwrap()).unwrap();
+    let rewritten = json!({ "version": 2, "legacy": is_legacy, "rounds": false, "later_defaults": true });
+    // The other members do not concern an S3 sink.
+    assert!(stored == rewritten || is_legacy && stored == json!({ "version": 2, "legacy": true }), "{stored}");
 }
 
 #[tokio::test]
@@ -88,7 +90,7 @@ async fn a_sink_without_a_mark_has_todays_output() {
         let worker = start_stored(&scene, record, task_option).await;
         expect_written(&scene, CONFLUENT).await;
         assert_eq!(dialect(&scene, &worker).await, Json::Null);
-        expect_migrated(&scene).await;
+        expect_migrated(&scene, false).await;
     }
 }
 
@@ -98,7 +100,7 @@ async fn a_new_sink_at_offsets_without_a_stamp_has_todays_output() {
     let worker = scene.distributed("", Plugins::builtin()).await;
     scene.put(&worker, SINK).await;
     expect_written(&scene, CONFLUENT).await;
-    expect_migrated(&scene).await;
+    expect_migrated(&scene, false).await;
 
     let scene = sink_with_offset("").await;
     let worker = scene.standalone("").await;
@@ -115,7 +117,17 @@ async fn a_legacy_sink_gets_the_original_dialect_as_an_option() {
         let worker = start_own(&scene, record).await;
         expect_written(&scene, ORIGINAL).await;
         assert_eq!(dialect(&scene, &worker).await, "original");
-        expect_migrated(&scene).await;
+        expect_migrated(&scene, true).await;
+        // A copy of the configuration from before the upgrade lacks the option.
+        scene.put(&worker, SINK).await;
+        scene.cluster.send([ProducerRecord::new(&scene.id).value("2").timestamp(1_710_406_800_000)]).await;
+        eventually(async || scene.cluster.group_offsets(&scene.expand("connect-{id}")).await, |offsets| *offsets == [2]).await;
+        assert_eq!((directories(&scene), dialect(&scene, &worker).await), (vec![ORIGINAL.to_owned()], "original".into()));
+
+        scene.put(&worker, &format!("{SINK} store.dialect=confluent")).await;
+        scene.cluster.send([ProducerRecord::new(&scene.id).value("3").timestamp(1_710_406_800_000)]).await;
+        eventually(async || directories(&scene), |found| found.contains(&CONFLUENT.to_owned())).await;
+        expect_migrated(&scene, false).await;
     }
 }
 
@@ -148,7 +160,7 @@ async fn a_sink_that_may_have_the_first_output_stops_until_the_option_is_set() {
         assert!(refusal.to_string().contains("milena.output.version"), "{refusal}");
         scene.put(&worker, &format!("{SINK} milena.output.version=2")).await;
         expect_written(&scene, directory).await;
-        expect_migrated(&scene).await;
+        expect_migrated(&scene, directory == ORIGINAL).await;
     }
 }
 

@@ -8,7 +8,7 @@ use crate::fixture::{Cluster, eventually, fetch};
 use crate::mirroring::{cluster, mirror, properties};
 
 pub(crate) const QUIET: &str = "emit.heartbeats.enabled=false metrics.listeners=http://127.0.0.1:0 errors.restart.backoff.ms=100";
-const EXACTLY_ONCE: &str = "B.exactly.once.source.support=enabled";
+pub(crate) const EXACTLY_ONCE: &str = "B.exactly.once.source.support=enabled";
 
 pub(crate) fn numbers(range: std::ops::Range<usize>) -> Vec<String> {
     range.map(|number| format!("{number:0200}")).collect()
@@ -28,7 +28,7 @@ async fn expect_exactly(a: &Cluster, b: &Cluster, topic: &str, values: &[String]
     assert_eq!(b.values(&format!("A.{topic}"), values.len() + 1).await, [values, &["end".to_owned()]].concat());
 }
 
-async fn expect_page(mirror: &MirrorMaker, path: &str, code: u16, text: &str) -> String {
+pub(crate) async fn expect_page(mirror: &MirrorMaker, path: &str, code: u16, text: &str) -> String {
     eventually(async || fetch(mirror.url().unwrap(), path).await, |(status, body)| *status == code && body.contains(text)).await.1
 }
 

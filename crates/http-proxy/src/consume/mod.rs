@@ -115,7 +115,8 @@ pub(crate) fn create(instances: &Arc<Instances>, call: &Call, base_url: &str) ->
         None => call.clients.config.clone(),
     };
     // The instance commits for the consumer, because only the instance knows which responses have arrived.
-    let config = creation.apply(ConsumerConfig::from(client).group_id(&key.group).auto_commit(false))?;
+    let config =
+        creation.apply(ConsumerConfig::from(client).group_id(&key.group).auto_commit(false).set("isolation.level", "read_committed")?)?;
     let consumer = Consumer::new(config.prefer_cooperative().memory_budget(instances.fetched.clone()))?;
     let mut table = lock(&instances.table);
     if table.contains_key(&key) {

@@ -172,3 +172,7 @@ groups:
           or (last_over_time(milena_connect_worker_healthy[1h]) unless milena_connect_worker_healthy)
         for: 5m
         annotations: {summary: "{{ $labels.instance }} {{ $labels.connector }}: a task fails, a partition is stopped or the worker is down or unhealthy"}
+      - alert: MilenaCaptureBehind
+        expr: milena_connect_capture_stalled == 1 or milena_connect_capture_tables_outdated > 0 unless milena_connect_capture_tables
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }} {{ $labels.connector }}: capture is stalled, or a table's copies are out of date"}

@@ -39,8 +39,7 @@ const CAPTURE: [(&str, &str); 9] = [
 /// For the command's own worker, which deletes the records that the target has, and exits after a lasting failure of capture.
 const EMBEDDED_CAPTURE: [(&str, &str); 3] =
     [("topic.creation.default.retention.ms", "-1"), ("topic.creation.default.retention.bytes", "-1"), ("errors.restart.max.attempts", "3")];
-const SINK: [(&str, &str); 3] = [
-    ("consumer.override.isolation.level", "read_committed"),
+const SINK: [(&str, &str); 2] = [
     ("consumer.override.metadata.max.age.ms", "1000"),
     // One table's failure must not stop the others.
     ("errors.restart.max.attempts", "-1"),
@@ -178,9 +177,7 @@ fn overlay(options: &mut Properties, pairs: &[String]) -> anyhow::Result<()> {
             "topic.delimiter",
             "topics",
             "topics.regex",
-            "repair.enabled",
             "repair.request",
-            "topic.names.unique",
             "faithful.copy",
             "collection.name.format",
             "table.name.format",

@@ -1,6 +1,6 @@
 //! Turns the changes and transaction boundaries of the log into records.
 
-use milena_connect_api::support::wall_clock_ms;
+use milena_connect_api::support::{Loss, WHOLE_KEY, wall_clock_ms};
 use milena_connect_api::{Data, Header, Record, Result, Schema, Struct, Type, Value};
 
 use super::{Origin, Output, size};
@@ -10,11 +10,18 @@ use crate::capture::progress::Replay;
 use crate::capture::table::{Row, Table, TableName};
 use crate::capture::transaction::Counts;
 
+const UNIDENTIFIED: Loss = Loss {
+    change: "the log lacks the record key of a deleted row, so a copy by key would keep that row",
+    remedy: "set REPLICA IDENTITY FULL for the table and skip this change",
+};
+
 pub(crate) enum Change {
     Insert(Row),
     /// The old row may be missing, or have only its key.
     Update(Option<Row>, Row),
     Delete(Row),
+    /// An update or delete whose old row has only the columns that identify it, and stand-ins for the others.
+    Partial(Box<Change>),
     Truncate,
 }
 
@@ -30,7 +37,9 @@ impl<P: Position> Output<P> {
     pub(crate) fn change(&mut self, table: &Table, change: Change, origin: Origin) -> Result<()> {
         self.is_active = true;
         self.settings.metrics.lag_millis.set(wall_clock_ms().saturating_sub(origin.micros / 1000).try_into().unwrap_or(0));
+        let (change, is_partial) = if let Change::Partial(change) = change { (*change, true) } else { (change, false) };
         let (operation, before, after) = match change {
+            Change::Partial(_) => unreachable!("it is not nested"),
             Change::Insert(after) => ("c", None, Some(after)),
             Change::Update(before, after) => ("u", before, Some(after)),
             Change::Delete(before) => ("d", Some(before), None),
@@ -62,7 +71,13 @@ impl<P: Position> Output<P> {
         if skips.delete && skips.row {
             return Ok(());
         }
+        let first = self.records.len();
         self.add_change(table, operation, [before, after], skips, origin)?;
+        if is_partial {
+            let has_old_row =
+                |record: &&mut Record| matches!(&record.value.value, Value::Struct(event) if event.get("before") != Some(&Value::Null));
+            self.records[first..].iter_mut().filter(has_old_row).for_each(|record| record.headers.extend(table.unlogged.clone()));
+        }
         // A delete adds no column to a copy.
         if fit == Fit::Extended && operation != "d" {
             self.settings.copies().on_columns_sent(table);
@@ -139,7 +154,7 @@ impl<P: Position> Output<P> {
         // A key with invented values would belong to another row.
         let is_unidentified = operation == "d" && before.as_ref().is_some_and(|row| table.lacks_key(row));
         if is_unidentified {
-            tracing::warn!(table = ?table.name.to_string(), "delete_without_key");
+            UNIDENTIFIED.check_in(&table.topic, WHOLE_KEY).map_err(|error| error.context(&table.name))?;
         }
         let key = |row: &Option<Row>| row.as_ref().filter(|_| !is_unidentified).map_or(Ok(Data::default()), |row| table.key(row));
         let (old_key, new_key) = (key(&before)?, key(&after)?);

@@ -4,7 +4,7 @@
 //! window until the stream reaches the end that the log had after the read. A change within the window supersedes its row in the
 //! chunk, so the rows that remain are current when they are sent. The offset moves past a chunk together with its records.
 //!
-//! A signal can ask for a truncation before the rows. It is sent when the first window closes: the table has then proved to be readable,
+//! A repair has a truncation before the rows. It is sent when the first window closes: the table has then proved to be readable,
 //! and the stream has sent every change from before the signal.
 
 use std::collections::BTreeMap;
@@ -134,7 +134,7 @@ impl<P: Position> Output<P> {
             captured.retain(|table| !self.settings.is_signal_table(table));
             self.agenda.pending.pop_front();
             let current = self.agenda.requests.front().cloned();
-            match self.agenda.apply(&signal, &captured, self.settings.has_ordered_topics()) {
+            match self.agenda.apply(&signal, &captured) {
                 Ok(()) => tracing::info!(id = ?signal.id, kind = ?signal.kind, "signal_applied"),
                 Err(error) => self.report(&signal.id, &error),
             }

@@ -114,6 +114,7 @@ impl<P: Position> Output<P> {
     /// Adds the truncation that precedes the rows of a snapshot.
     pub(super) async fn truncate(&mut self, table: &Table, origin: Origin) -> Result<()> {
         if self.settings.repairs {
+            self.require_destination(table, &origin).await?;
             // A restart must not repeat changes with the former columns after the new definition.
             self.settings.copies().on_truncating(table);
             self.commit().await?;

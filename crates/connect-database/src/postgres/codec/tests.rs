@@ -19,7 +19,7 @@ const CASES: &[(&str, i32, &str, &str)] = &[
     ("date", -1, "infinity", "2147483647"),
     ("time", -1, "24:00:00", "86400000000"),
     ("time", 3, "00:00:01.5", "1500"),
-    ("timetz", -1, "12:00:00-02", "14:00:00Z"),
+    ("timetz", -1, "12:00:00-02", "12:00:00-02:00"),
     ("timestamp", -1, "1969-12-31 23:59:59.999999", "-1"),
     ("timestamp", 0, "1970-01-02 00:00:00", "86400000"),
     ("timestamptz", -1, "2024-02-29 12:00:00.25+00", "2024-02-29T12:00:00.250000Z"),
@@ -36,7 +36,6 @@ fn types() -> Types {
         hstore: Shape::HstoreJson,
         money_scale: 2,
         currency_scale: 2,
-        keeps_time_offsets: false,
         keeps_decimal_scales: false,
     }
 }

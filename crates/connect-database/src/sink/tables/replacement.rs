@@ -37,13 +37,18 @@ impl Tables {
     }
 }
 
-/// Only the ledger shows that a table's rows are a copy.
-pub(in crate::sink) async fn require_empty(connection: &mut Connection, settings: &Settings, target: &Target) -> Result<()> {
+/// For a table that the ledger lacks. It must be empty, unless the sink has written it and `may_adopt` it.
+pub(in crate::sink) async fn require_replaceable(
+    connection: &mut Connection,
+    settings: &Settings,
+    target: &Target,
+    may_adopt: bool,
+) -> Result<()> {
     let table = Table::find(connection, settings, target).await?;
     if !table.columns.is_empty() && connection.dialect() == Dialect::Postgres {
         require_no_heirs(connection, &table.name).await?;
     }
-    if !table.columns.is_empty() && connection.has_rows(&table.name).await? {
+    if !table.columns.is_empty() && !may_adopt && connection.has_rows(&table.name).await? {
         let remedy = match connection.extension_of(&table.name).await? {
             Some(extension) => format!("it belongs to the extension {extension}, so exclude it from the copy"),
             None => "empty, rename or drop that table".to_owned(),

@@ -19,6 +19,7 @@ use crate::mirror::earlier::EarlierFlows;
 use crate::mirror::flow::{End, Flow};
 use crate::mirror::formats::TopicIds;
 use crate::mirror::syncs::SyncWriter;
+use crate::runtime::gaps::{self, Gap};
 use crate::runtime::halts::{Halts, parse_partition};
 use crate::storage::topics;
 use crate::{Data, Error, ErrorKind, Header, Record, Result, Source, SourceBatch, SourceOffsets, TopicPartition};
@@ -49,6 +50,8 @@ pub(super) struct Task {
     /// The source topics that are not copied, with the reason.
     refused: BTreeMap<String, String>,
     halts: Halts,
+    /// The offset at which a restart would resume each partition that has one.
+    resumed_at: BTreeMap<TopicPartition, i64>,
     /// The unreported batches.
     in_flight: VecDeque<Vec<Run>>,
     /// Where the next poll resumes the partitions that have failed since the last one.
@@ -78,12 +81,13 @@ impl Task {
         let mut task = Self {
             exactly_once,
             max_lag: config.number("offset.lag.max")?,
-            consumer: consumer.set("enable.auto.commit", "false").consumer()?,
+            consumer: Consumer::new(consumer.set("enable.auto.commit", "false").consumer_config()?.fail_out_of_range())?,
             target: flow.clients(End::Target).admin.admin()?,
             copies: BTreeMap::new(),
             target_ids: Ids::new(),
             refused: config.get(REFUSED_TOPICS).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default(),
             halts: Halts::new(config)?,
+            resumed_at: BTreeMap::new(),
             in_flight: VecDeque::new(),
             rewinds: BTreeMap::new(),
             skipped: BTreeSet::new(),
@@ -152,7 +156,11 @@ impl Task {
             match (start.recreated(), start.stored) {
                 (Some(Recreated::Source), _) => tracing::warn!(%partition, "source_topic_recreated"),
                 (Some(Recreated::Copy), _) => tracing::warn!(%partition, "copy_recreated"),
-                (None, Some(offset)) => self.consumer.seek(&partition, SeekTo::Offset(last_copied(offset)? + 1))?,
+                (None, Some(offset)) => {
+                    let next = last_copied(offset)? + 1;
+                    self.consumer.seek(&partition, SeekTo::Offset(next))?;
+                    self.resumed_at.insert(partition.clone(), next);
+                }
                 (None, None) => {}
             }
             if start.recreated().is_some() {
@@ -198,6 +206,17 @@ impl Task {
             Ok(records) => return Ok(records),
             Err(error) => error,
         };
+        if let Some(partition) = gaps::out_of_range(&error) {
+            let has_begun = self.resumed_at.contains_key(&partition) || self.copies.get(&partition).is_some_and(|copy| copy.sent >= 0);
+            match gaps::resolve(&self.consumer, &self.halts, &partition, has_begun).await? {
+                Gap::Passed(count) => self.newly_skipped += count,
+                Gap::Open(error) => {
+                    self.halts.halt(&partition, None, &error, ErrorKind::Retriable);
+                    self.consumer.pause(&[partition])?;
+                }
+            }
+            return Ok(Vec::new());
+        }
         tracing::warn!(%error, "mirror_poll_failed");
         match error.partition().cloned() {
             _ if error.is_retriable() => {}
@@ -208,6 +227,20 @@ impl Task {
             None => return Err(error.into()),
         }
         Ok(Vec::new())
+    }
+
+    /// Moves the offsets past markers and aborted records, so that their deletion is no gap.
+    fn pass_markers(&mut self, offsets: &mut SourceOffsets) {
+        let busy = BTreeSet::from_iter(self.in_flight.iter().flatten().map(|run| &run.partition).chain(self.rewinds.keys()));
+        for (partition, position) in self.consumer.positions() {
+            let is_at_end = self.consumer.current_lag(&partition) == Some(0) && !busy.contains(&partition);
+            if let Some(copy) =
+                self.copies.get(&partition).filter(|_| is_at_end && self.resumed_at.get(&partition) != Some(&position.offset))
+            {
+                offsets.set(self.source_partition(&partition), copy.offset(position.offset - 1, self.exactly_once));
+                self.resumed_at.insert(partition, position.offset);
+            }
+        }
     }
 
     /// Adds the records of one partition that may be copied now. Returns `false` if the consumer's position has been moved.
@@ -306,6 +339,9 @@ impl Source for Task {
             }
         }
         self.in_flight.extend(Some(runs).filter(|runs| !runs.is_empty()));
+        if is_sync_due {
+            self.pass_markers(&mut batch.offsets);
+        }
         Ok(batch)
     }
 
@@ -316,6 +352,7 @@ impl Source for Task {
             let Some(done) = self.on_run(&run, own) else { continue };
             let (key, copy) = (self.source_partition(&run.partition), self.copies.get_mut(&run.partition).expect("it has a run"));
             offsets.set(key, copy.offset(done, self.exactly_once));
+            self.resumed_at.insert(run.partition.clone(), done + 1);
             write_syncs(self.syncs.as_ref(), &run.partition, copy).await?;
         }
         Ok(offsets)

@@ -84,9 +84,6 @@ impl SinkTask<'_> {
                 continue;
             }
             let is_skipped = !self.skipped.is_empty() && self.skipped.contains(&(partition.clone(), offset));
-            if is_skipped {
-                self.sink.on_skip(partition);
-            }
             match if is_skipped { Ok(None) } else { self.pipeline.deserialize(original) } {
                 Ok(Some(record)) => {
                     let mut record = SinkRecord::new(record, partition.clone(), offset);
@@ -157,7 +154,6 @@ impl SinkTask<'_> {
             dead_letters.send(&self.context.job, original, rejection).await?;
             self.context.metrics.dead_letters.add(1);
         }
-        self.sink.on_skip(partition);
         Ok(())
     }
 

@@ -25,9 +25,9 @@ pub(super) enum Pending {
 impl SourceTask<'_> {
     pub(super) async fn send_isolated(&mut self, records: Vec<Record>, offsets: SourceOffsets) -> Result<()> {
         self.context.metrics.records_read.add(records.len());
-        if self.begin_transaction()? {
-            self.offsets.merge(offsets);
-        }
+        // Outside a transaction, these are only the offsets of partitions without records in flight.
+        self.begin_transaction()?;
+        self.offsets.merge(offsets);
         let (mut batch, mut failed, mut topics) = (Vec::with_capacity(records.len()), BTreeSet::new(), BTreeSet::new());
         for record in records {
             let lane = (record.topic.clone(), record.partition);

@@ -1,0 +1,233 @@
+"""With default options, capture and the sinks deliver the source's values, or a task stops and says why."""
+
+import json
+from collections.abc import Callable, Mapping
+
+from altered_values import lake
+from capture import Pipeline
+from capture_changes import capture, rows
+from databases import PASSWORD, USER, Database, MariaDb, MySql, Postgres, for_each
+from rig.servers import Site, stop, until
+from sink_cases import CONFLUENT, wait_for_rows
+
+MASK = "column.mask.with.8.chars"
+REWRITE = {"transforms": "row", "transforms.row.type": "ExtractNewRecordState", "transforms.row.delete.tombstone.handling.mode": "rewrite"}
+UPSERT = {"insert.mode": "upsert", "primary.key.mode": "record_key"}
+
+
+def sink(pipeline: Pipeline, name: str, topics: str, options: Mapping[str, object]) -> None:
+    """A SQL sink that creates its tables, and otherwise has only `options`."""
+    login = {"connection.url": pipeline.database.url(), "connection.password": PASSWORD}
+    login["connection.user" if options.get("connector.class") == CONFLUENT else "connection.username"] = USER
+    own = {"connector.class": "JdbcSinkConnector", "topics": topics, "schema.evolution": "basic", "table.name.format": "${source.table}"}
+    pipeline.put(name, own | login | dict(options))
+
+
+def topic(pipeline: Pipeline, name: str, table: str) -> str:
+    return f"{name}.{pipeline.database.namespace}.{table}"
+
+
+def wait_for_records(pipeline: Pipeline, name: str, count: int) -> None:
+    until(f"{count} records in {name}", lambda: pipeline.site.end_offset(pipeline.bootstrap, name) >= count)
+
+
+def trace(pipeline: Pipeline, name: str) -> str:
+    return "".join(job.get("trace", "") for job in pipeline.rest.jobs(name))
+
+
+def remove(pipeline: Pipeline, *names: str) -> None:
+    for name in names:
+        assert pipeline.rest.call("DELETE", f"/connectors/{name}")[0] == 204
+
+
+def apply_events_by_their_operation(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    for table in ("carts", "offers", "history"):
+        database.sql(
+            f"CREATE TABLE {table} (id int PRIMARY KEY, item varchar(9) DEFAULT 'none'); INSERT INTO {table} VALUES (1, 'a'), (2, 'b')"
+        )
+    database.sql("CREATE TABLE history (id int, item text)", "target")
+    capture(pipeline, "shop", "carts|offers|history", {})
+    wait_for_records(pipeline, topic(pipeline, "shop", "offers"), 2)
+    sink(pipeline, "copy", ",".join(topic(pipeline, "shop", table) for table in ("carts", "offers")), {})
+    sink(pipeline, "history", topic(pipeline, "shop", "history"), {})
+    database.sql(
+        "UPDATE carts SET item = NULL WHERE id = 1; DELETE FROM carts WHERE id = 2; TRUNCATE offers; INSERT INTO offers VALUES (9, 'z')"
+    )
+    database.sql("UPDATE history SET item = 'c' WHERE id = 1; DELETE FROM history WHERE id = 2")
+    for table in ("carts", "offers"):
+        pipeline.wait_for_copy(f"SELECT id, item FROM {table} ORDER BY 1")
+    assert not (traces := trace(pipeline, "shop") + trace(pipeline, "copy")), traces
+
+    pipeline.wait_for_failure("history", "set insert.mode=insert")
+    wait_for_rows(pipeline, "SELECT * FROM history ORDER BY 2", ["1|a", "2|b"])
+    sink(pipeline, "history", topic(pipeline, "shop", "history"), {"insert.mode": "insert"})
+    wait_for_rows(pipeline, "SELECT * FROM history ORDER BY 2", ["1|a", "2|b", "1|c"])
+    remove(pipeline, "shop", "copy", "history")
+
+
+def report_truncations_that_have_no_order(pipeline: Pipeline) -> None:
+    database, tables = pipeline.database, {"wide": "--partitions 2", "compact": "--config cleanup.policy=compact"}
+    for table, flags in tables.items():
+        database.sql(f"CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1)")
+        pipeline.site.tool(pipeline.bootstrap, f"topics --create --topic {topic(pipeline, 'cut', table)} {flags}")
+    capture(pipeline, "cut", "wide|compact", {})
+    wait_for_records(pipeline, topic(pipeline, "cut", "wide"), 1)
+    database.sql("TRUNCATE wide; TRUNCATE compact")
+    for cause in ("wide has several partitions", "compact is compacted"):
+        pipeline.wait_for_failure("cut", cause)
+    until("the stored state", lambda: str(pipeline.rest.call("GET", "/connectors/cut/offsets")[1]).count("it was truncated") == 2)
+    capture(pipeline, "cut", "wide|compact", {"outdated.dismissed": "1:.*wide"})
+    until("the dismissal", lambda: "compacted" in trace(pipeline, "cut") and "several" not in trace(pipeline, "cut"))
+    assert [pipeline.site.end_offset(pipeline.bootstrap, topic(pipeline, "cut", table)) for table in tables] == [1, 1]
+
+    # Repairs need truncations, so they do not begin, and no change is held back for them.
+    capture(pipeline, "cut", "wide|compact", {"faithful.copy": "true"})
+    pipeline.wait_for_failure("cut", "to send every change without repairs")
+    database.sql("INSERT INTO compact VALUES (2)")
+    capture(pipeline, "cut", "wide|compact", {})
+    until("the next change", lambda: {"id": 2} in rows(pipeline, "cut", "compact"))
+    remove(pipeline, "cut")
+
+
+def hide_columns_or_fail(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql(
+        "CREATE TABLE people (email varchar(40) PRIMARY KEY, phone bigint); INSERT INTO people VALUES ('user@example.org', 5550100)"
+    )
+    people = f"{database.namespace}.people"
+    for option, column, cause in (
+        (MASK, "phone", "is not text"),
+        (MASK, "email", "the record key would have it"),
+        ("column.exclude.list", "phnoe", "phone does"),
+        ("column.exclude.list", "email", "the record key would have it"),
+    ):
+        capture(pipeline, "hidden", "people", {option: f"{people}.{column}"})
+        pipeline.wait_for_failure("hidden", cause)
+    assert not pipeline.site.end_offset(pipeline.bootstrap, f"hidden.{people}")
+    capture(pipeline, "hidden", "people", {MASK: f"{people}.email", "message.key.columns": f"{people}:"})
+    until("the masked row", lambda: rows(pipeline, "hidden", "people") == [{"email": "********", "phone": 5550100}])
+    assert "example" not in str(pipeline.site.tool(pipeline.bootstrap, f"consume hidden.{people} --from-beginning --to-end -f %k"))
+    remove(pipeline, "hidden")
+
+
+def mask_partitions(pipeline: Pipeline) -> None:
+    pipeline.database.sql("""CREATE TABLE visits (id int PRIMARY KEY, note text, ip text) PARTITION BY LIST (id);
+        CREATE TABLE visits_a PARTITION OF visits FOR VALUES IN (1); INSERT INTO visits VALUES (1, 'secret', 'secret')""")
+    for name, captured, named in (("leaves", "visits_a", "visits"), ("root", "visits", "visits_a")):
+        capture(pipeline, name, captured, {MASK: f"public.{named}.note", "column.exclude.list": f"public.{named}.ip"})
+        assert until("the row", lambda: rows(pipeline, name, captured)) == [{"id": 1, "note": "********"}]  # noqa: B023
+        remove(pipeline, name)
+
+
+def keep_what_the_log_lacks(pipeline: Pipeline) -> None:
+    database, pages = pipeline.database, "wiki.public.pages"
+    database.sql("""CREATE TABLE pages (id int PRIMARY KEY, views int NOT NULL, body text);
+        INSERT INTO pages SELECT 1, 5, string_agg(md5(g::text), '') FROM generate_series(1, 300) g; INSERT INTO pages VALUES (2, 7, 'b')""")
+    database.sql('CREATE TABLE confluent (id int PRIMARY KEY, views int NOT NULL, body text, "__deleted" text)', "target")
+    capture(pipeline, "wiki", "pages", {})
+    wait_for_records(pipeline, pages, 2)
+    database.sql("DELETE FROM pages WHERE id = 2; UPDATE pages SET views = 6")
+    sink(pipeline, "soft", pages, REWRITE | UPSERT | {"table.name.format": "soft"})
+    own = {"connector.class": CONFLUENT, "table.name.format": "confluent", "insert.mode": "upsert"}
+    sink(pipeline, "confluent", pages, REWRITE | own | {"pk.mode": "record_key"})
+    for table in ("soft", "confluent"):
+        wait_for_rows(pipeline, f'SELECT id, views, length(body), "__deleted" FROM {table} ORDER BY 1', ["1|6|9600|false", "2|7|1|true"])
+    pipeline.put("objects", lake(pipeline, pages) | REWRITE)
+    pipeline.wait_for_failure("objects", "adding body to inexact.fields")
+    written = [json.loads(path.read_text()) for path in sorted((pipeline.site.directory / "lake").rglob("*.json"))]
+    assert written[2:] == [{"id": 2, "views": None, "body": None, "__deleted": "true"}], written[2:]
+    remove(pipeline, "wiki", "soft", "confluent", "objects")
+
+
+def send_true_values_and_keys(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql("""CREATE TYPE address AS (street text, zip text);
+        CREATE TABLE shops (id int PRIMARY KEY, at address, opens timetz, bits varbit, twice int GENERATED ALWAYS AS (id * 2) STORED);
+        INSERT INTO shops VALUES (1, ('a', 'b'), '08:00+02', '001');
+        CREATE TABLE members (login text NOT NULL, left_in int); CREATE UNIQUE INDEX ON members (login) WHERE left_in IS NULL;
+        ALTER TABLE members REPLICA IDENTITY FULL; INSERT INTO members VALUES ('a', 2020), ('a', NULL);
+        CREATE TABLE terms (id int PRIMARY KEY, length interval)""")
+    options: dict[str, object] = {"interval.handling.mode": "numeric"}
+    capture(pipeline, "true", "shops|members|terms", options)
+    assert until("the row", lambda: rows(pipeline, "true", "shops")) == [{"id": 1, "at": "(a,b)", "opens": "08:00:00+02:00", "bits": "001"}]
+    sink(pipeline, "members", "true.public.members", {})
+    pipeline.wait_for_copy("SELECT * FROM members ORDER BY 2")
+    database.sql("INSERT INTO terms VALUES (1, '2 days'), (2, '1 month')")
+    pipeline.wait_for_failure("true", "adding length to inexact.fields")
+    capture(pipeline, "true", "shops|members|terms", options | {"inexact.fields": "true.public.terms:length"})
+    until("the accepted value", lambda: len(rows(pipeline, "true", "terms")) >= 2)
+    remove(pipeline, "true", "members")
+
+
+def keep_early_years_and_zero_dates(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql("""SET sql_mode = ''; CREATE TABLE bills (id int PRIMARY KEY, due date NOT NULL DEFAULT '2030-01-01');
+        INSERT INTO bills VALUES (1, '0001-01-01'), (2, '0000-00-00')""")
+    capture(pipeline, "dates", "bills", {})
+    wait_for_records(pipeline, "dates.source.bills", 2)
+    assert [row["due"] for row in rows(pipeline, "dates", "bills")] == [-719162, None]
+    sink(pipeline, "bills", "dates.source.bills", {})
+    wait_for_rows(pipeline, "SELECT * FROM bills ORDER BY 1", ["1|0001-01-01", "2|NULL"])
+    database.sql("SET sql_mode = ''; INSERT INTO bills VALUES (3, '1985-06-00')")
+    pipeline.wait_for_failure("dates", "adding due to inexact.fields")
+    remove(pipeline, "dates", "bills")
+
+
+def report_cascades(pipeline: Pipeline) -> None:
+    database = pipeline.database
+    database.sql("""CREATE TABLE users (id int PRIMARY KEY); INSERT INTO users VALUES (1);
+        CREATE TABLE cards (id int PRIMARY KEY, owner int,
+        FOREIGN KEY (owner) REFERENCES users (id) ON DELETE CASCADE); INSERT INTO cards VALUES (1, 1)""")
+    capture(pipeline, "club", "users|cards", {})
+    wait_for_records(pipeline, "club.source.users", 1)
+    assert not trace(pipeline, "club")
+    database.sql("DELETE FROM users")
+    pipeline.wait_for_failure("club", "out of date: source.cards")
+    remove(pipeline, "club")
+
+
+def begin_repairs_in_place(pipeline: Pipeline) -> None:
+    """The topic and the table keep their names, and readers never see the table empty. A table that the sink has not written stays."""
+    database, name = pipeline.database, topic(pipeline, "kept", "pr_ces")
+    database.sql('CREATE TABLE "pr$ces" (id int PRIMARY KEY, amount int); INSERT INTO "pr$ces" VALUES (1, 10), (2, 20)')
+    capture(pipeline, "kept", "pr.ces", {"skipped.operations": "d"})
+    wait_for_records(pipeline, name, 2)
+    sink(pipeline, "kept_sink", name, {"faithful.copy": "true", "table.name.format": "prices"})
+    wait_for_rows(pipeline, "SELECT id, amount FROM prices ORDER BY 1", ["1|10", "2|20"])
+    database.sql(
+        "ALTER TABLE prices ADD own int; UPDATE prices SET own = 7; CREATE TABLE other (id int); INSERT INTO other VALUES (5)", "target"
+    )
+    latest = {"faithful.copy": "true", "table.name.format": "other", "consumer.override.auto.offset.reset": "latest"}
+    sink(pipeline, "other", name, latest)
+    until("the position of the other sink", lambda: pipeline.rest.call("GET", "/connectors/other/offsets")[1].get("offsets"))
+    database.sql('DELETE FROM "pr$ces" WHERE id = 2')
+    capture(
+        pipeline, "kept", "pr.ces", {"faithful.copy": "true", "repair.delay.ms": 0, "skipped.operations": "none", "repair.enabled": "false"}
+    )
+    wait_for_rows(pipeline, "SELECT * FROM prices ORDER BY 1", ["1|10|7"])
+    pipeline.wait_for_failure("other", "has rows that the copy would replace")
+    assert database.sql("SELECT id FROM other", "target") == ["5"]
+    remove(pipeline, "kept", "kept_sink", "other")
+
+
+def defaults(site: Site, database: Database) -> None:
+    pipeline = Pipeline(site, database, exactly_once=False)
+    own: list[Callable[[Pipeline], None]] = [keep_early_years_and_zero_dates, report_cascades]
+    if isinstance(database, Postgres):
+        own = [mask_partitions, keep_what_the_log_lacks, send_true_values_and_keys]
+    else:
+        database.sql(f"GRANT RELOAD ON *.* TO {USER}@'127.0.0.1'")
+    for case in (
+        apply_events_by_their_operation,
+        report_truncations_that_have_no_order,
+        hide_columns_or_fail,
+        begin_repairs_in_place,
+        *own,
+    ):
+        case(pipeline)
+        print(f"  {case.__name__}", flush=True)
+    stop(pipeline.worker)
+
+
+CHECKS = for_each(defaults, Postgres, MariaDb, MySql)

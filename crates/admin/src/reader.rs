@@ -26,6 +26,7 @@ impl RecordReader {
     /// `timeout` limits the wait for one record. Offset lookups have the client's `default.api.timeout.ms`.
     pub fn new(config: ConsumerConfig, timeout: Duration) -> milena_client::Result<Self> {
         let config = config.auto_offset_reset(OffsetReset::Earliest).auto_commit(false).max_poll_records(1);
+        let config = config.isolation_level(milena_client::IsolationLevel::ReadUncommitted);
         Ok(Self { consumer: Consumer::new(config.set("allow.auto.create.topics", "false")?)?, timeout })
     }
 

@@ -67,17 +67,32 @@ pub fn topic(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let effective = levels.effective();
     let is_hidden = |row: &OptionRow| row.internal || row.own && row.name != topic::DURABILITY.row.name;
     let listed = topic::rows().filter(|row| !is_hidden(row) || overrides.contains_key(row.name));
-    listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).map(without_inherited_majority).collect()
+    listed.map(|row| of_resource(row, overrides, levels, &effective, Source::Topic)).map(with_true_durability).collect()
 }
 
-/// A topic that was created before the broker's default became `majority` runs as `power-safe`.
-fn without_inherited_majority(entry: Entry) -> Entry {
-    let is_inherited = entry.name == topic::DURABILITY.row.name && entry.source != Source::Topic;
-    if is_inherited && entry.value.as_deref() == Some(crate::topic_config::MAJORITY) {
-        Entry { value: Some("power-safe".to_owned()), source: Source::Default, synonyms: Vec::new(), ..entry }
-    } else {
-        entry
+/// Shows `value` as the default of the option `name`, which depends on the cluster.
+pub fn set_default(entries: &mut [Entry], name: &str, value: impl ToString) {
+    if let Some(entry) = entries.iter_mut().find(|entry| entry.name == name) {
+        (entry.value, entry.source) = (Some(value.to_string()), Source::Default);
+        entry.synonyms = vec![Given { name: name.to_owned(), value: entry.value.clone(), source: Source::Default }];
     }
+}
+
+/// A topic has `majority` only if it stores the value. That is described as inherited while it is the broker's default, so that a tool
+/// which copies a topic's own options to Kafka does not take it along.
+fn with_true_durability(mut entry: Entry) -> Entry {
+    let is_majority = |value: &Option<String>| value.as_deref() == Some(crate::topic_config::MAJORITY);
+    if entry.name != topic::DURABILITY.row.name || !is_majority(&entry.value) {
+        return entry;
+    }
+    if entry.source != Source::Topic {
+        return Entry { value: Some("power-safe".to_owned()), source: Source::Default, synonyms: Vec::new(), ..entry };
+    }
+    if let Some(source) = entry.synonyms.get(1).filter(|default| is_majority(&default.value)).map(|default| default.source) {
+        entry.source = source;
+        entry.synonyms.remove(0);
+    }
+    entry
 }
 
 /// The options of a group with these overrides, by name. Those that Kafka lacks are listed only when they are set.
@@ -86,11 +101,10 @@ pub fn group(overrides: &Overrides, levels: &Levels) -> Vec<Entry> {
     let listed = group::rows().filter(|row| !row.own || overrides.contains_key(row.name));
     let describe = |row: &'static OptionRow| {
         let entry = of_resource(row, overrides, levels, &effective, Source::Group);
-        if overrides.contains_key(row.name) || !crate::group_config::is_work_queue_lock(overrides, row) {
-            return entry;
+        match crate::group_config::work_queue_default(overrides, row).filter(|_| !overrides.contains_key(row.name)) {
+            Some(value) => Entry { value: Some(value.to_string()), source: Source::Default, synonyms: Vec::new(), ..entry },
+            None => entry,
         }
-        let value = Some(crate::group_config::WORK_QUEUE_LOCK_MS.to_string());
-        Entry { value, source: Source::Default, synonyms: Vec::new(), ..entry }
     };
     let mut entries: Vec<Entry> = listed.map(describe).collect();
     entries.sort_by(|a, b| a.name.cmp(&b.name));

@@ -48,7 +48,7 @@ options! { OWN:
     DEAD_LETTER_TOPIC_NAME: string "errors.deadletterqueue.topic.name" = "", Any, Medium, OnResource, Works, own;
     /// Whether this share group holds a record back until the time in its `milena.deliver.at` or `milena.delay.ms` header.
     SHARE_DELAY_ENABLE: boolean "share.delay.enable" = "false", Any, Medium, OnResource, Works, own;
-    /// Longest delay that a record's header may ask of this share group.
+    /// With a dead-letter topic, a record whose header asks for a longer delay becomes a dead letter of this share group.
     SHARE_DELAY_MAX_MS: long "share.delay.max.ms" = "86400000", AtLeast(1), Medium, OnResource, Works, own;
     /// With `key`, this share group has at most one record of a key in flight, in offset order.
     SHARE_ORDERING: string "share.ordering" = "none", OneOf(&["none", "key"]), Medium, OnResource, Works, own;
@@ -61,6 +61,8 @@ options! { OWN:
     SHARE_RETRY_BACKOFF_MS: int "share.retry.backoff.ms" = "0", AtLeast(0), Medium, OnResource, Works, own;
     /// Whether this share group is a work queue: any idle member takes a job, gets about a second's worth of jobs at a time, and keeps
     /// them while it lives. `share.record.lock.duration.ms` is then 30 minutes by default, and may be up to 12 hours.
+    /// By default, it starts at the earliest offset, reads committed records, honours delays, and retries after 1 s and then later. Without
+    /// a dead-letter topic or a stated `share.delivery.count.limit`, it never gives up a job.
     SHARE_WORK_QUEUE_ENABLE: boolean "share.work.queue.enable" = "false", Any, Medium, OnResource, Works, own;
 }
 

@@ -8,8 +8,9 @@ mod share;
 
 use std::time::Duration;
 
+use self::share::is_work_queue_lock;
+pub(crate) use self::share::work_queue_default;
 pub use self::share::{OffsetReset, ShareConfig, accepts_dead_letters, is_work_queue};
-pub(crate) use self::share::{WORK_QUEUE_LOCK_MS, is_work_queue_lock};
 use crate::broker::*;
 use crate::group;
 use crate::option::{Key, OptionRow};
@@ -172,9 +173,7 @@ impl Values<'_> {
     /// An override that its row does not take counts as absent.
     fn value(&self, row: &'static OptionRow) -> Option<Value> {
         let own = self.overrides.get(row.name).and_then(|text| row.parse(text).ok());
-        own.or_else(|| {
-            if is_work_queue_lock(self.overrides, row) { Some(Value::Int(WORK_QUEUE_LOCK_MS)) } else { self.broker.default_for(row) }
-        })
+        own.or_else(|| work_queue_default(self.overrides, row)).or_else(|| self.broker.default_for(row))
     }
 
     fn max(&self, bounds: &Bounds) -> i32 {

@@ -44,7 +44,6 @@ pub struct TopicConfig {
     pub message_timestamp_type: TimestampType,
     pub min_cleanable_dirty_ratio: f64,
     pub min_compaction_lag_ms: i64,
-    pub min_insync_replicas: i32,
     /// Whether a new segment takes its space at once.
     pub preallocate: bool,
     /// Of one partition; `None`: unlimited.
@@ -226,7 +225,6 @@ impl Values<'_> {
             message_timestamp_type: TimestampType::of(&self.get(topic::MESSAGE_TIMESTAMP_TYPE)),
             min_cleanable_dirty_ratio: self.get(topic::MIN_CLEANABLE_DIRTY_RATIO),
             min_compaction_lag_ms: self.get(topic::MIN_COMPACTION_LAG_MS),
-            min_insync_replicas: self.get(topic::MIN_INSYNC_REPLICAS),
             preallocate: self.get(topic::PREALLOCATE),
             retention_bytes: unlimited(self.get(topic::RETENTION_BYTES)),
             retention_ms: unlimited(self.get(topic::RETENTION_MS)),

@@ -14,7 +14,7 @@ pub use self::tier::{
     TierReport,
 };
 
-/// A restore pauses the retention of topics that would lose records within this time.
+/// A restore pauses the retention of topics that would lose records within this time. The pause lasts for `retention.ms`, and at least as long.
 pub const RETENTION_PAUSE_MS: i64 = 24 * 3600 * 1000;
 
 /// What a broker is asked to do. It responds to `Health` with a [`crate::health::HealthResponse`], and to the others with a

@@ -3,6 +3,9 @@
 //! The request cannot be forwarded as it came: logger levels are this broker's alone, and its own options must first be checked against
 //! its own file, which the controller does not know.
 
+use std::time::Duration;
+
+use milena_config::dynamic::MAINTENANCE;
 use milena_config::dynamic::Operation;
 use milena_config::topic_config::Overrides;
 use milena_config::{broker, security};
@@ -15,6 +18,9 @@ use crate::api::context::Context;
 use crate::cluster::forward::Patience;
 use crate::cluster::link::Location;
 use crate::runtime::refusal::Refusal;
+
+const PUBLICATION_LIMIT: Duration = Duration::from_millis(500);
+const PUBLICATION_POLL: Duration = Duration::from_millis(2);
 
 type Outcome = Result<(), Refusal>;
 
@@ -29,7 +35,21 @@ pub(super) async fn alter(context: &Context<'_>, mut ask: AlterConfigs) -> Vec<O
     if let Some((place, _)) = &refused {
         ask.resources.remove(*place);
     }
+    let begins_maintenance = |(resource, change): &(ConfigResource, ConfigChange)| match change {
+        ConfigChange::Each(operations) => *resource == own && operations.iter().any(|(name, _)| name == MAINTENANCE),
+        ConfigChange::Replace(settings) => *resource == own && settings.iter().any(|(name, _)| name == MAINTENANCE),
+    };
+    let hands_over =
+        !ask.validate_only && !context.node.image().is_in_maintenance(cluster.node) && ask.resources.iter().any(begins_maintenance);
+    let handover = if hands_over { Some(context.broker.replicas.begin_handover().await) } else { None };
     let mut outcomes = if ask.resources.is_empty() { vec![] } else { send(context, ask).await };
+    if handover.is_some() {
+        // The controller may answer before this broker has given up its leaderships.
+        let deadline = context.node.monotonic() + PUBLICATION_LIMIT;
+        while !context.node.image().is_in_maintenance(cluster.node) && context.node.monotonic() < deadline {
+            context.node.os.clock.sleep(PUBLICATION_POLL).await;
+        }
+    }
     if let Some((place, error)) = refused {
         outcomes.insert(place, Err(error));
     }

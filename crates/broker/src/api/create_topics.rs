@@ -16,8 +16,8 @@
 
 use std::collections::BTreeMap;
 
-use milena_config::{Levels, describe};
-use milena_engine::metadata::{ConfigSetting, CreateTopic, CreateTopicsResult, CreatedTopic, ManualAssignment, is_internal};
+use milena_config::Levels;
+use milena_engine::metadata::{ConfigSetting, CreateTopic, CreateTopicsResult, CreatedTopic, Image, ManualAssignment, is_internal};
 use milena_engine::types::{BrokerId, PartitionIndex, TopicId};
 use milena_protocol::extensions;
 use milena_protocol::messages::create_topics_request::{
@@ -169,7 +169,7 @@ fn told(
             }
         }
         Ok(CreatedTopic { topic_id, num_partitions, replication_factor }) => {
-            let configs = asked.get(result.name.as_str()).map(|topic| effective(topic, broker));
+            let configs = asked.get(result.name.as_str()).map(|topic| effective(&context.node.image(), topic, broker, replication_factor));
             CreatableTopicResult {
                 name: result.name,
                 topic_id: Uuid(topic_id.0),
@@ -188,16 +188,19 @@ fn refused(name: String, refusal: Refusal) -> CreatableTopicResult {
     CreatableTopicResult { name, error_code: refusal.error.code(), error_message: refusal.message, ..CreatableTopicResult::default() }
 }
 
-fn effective(topic: &CreatableTopic, broker: &Levels) -> Vec<CreatableTopicConfigs> {
+fn effective(image: &Image, topic: &CreatableTopic, broker: &Levels, replicas: i16) -> Vec<CreatableTopicConfigs> {
     let overrides: BTreeMap<String, String> =
         topic.configs.iter().filter_map(|config| Some((config.name.clone(), config.value.clone()?))).collect_by_insert();
-    let described = describe::topic(&overrides, broker).into_iter().map(|option| CreatableTopicConfigs {
-        name: option.name,
-        value: option.value,
-        read_only: option.read_only,
-        config_source: option.source as i8,
-        is_sensitive: option.sensitive,
-        ..CreatableTopicConfigs::default()
-    });
+    let described =
+        super::describe_configs::of_topic(image, &overrides, broker, replicas.unsigned_abs().into()).into_iter().map(|option| {
+            CreatableTopicConfigs {
+                name: option.name,
+                value: option.value,
+                read_only: option.read_only,
+                config_source: option.source as i8,
+                is_sensitive: option.sensitive,
+                ..CreatableTopicConfigs::default()
+            }
+        });
     described.collect()
 }

@@ -16,9 +16,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_config::broker::{DEFAULT_REPLICATION_FACTOR, MIN_INSYNC_REPLICAS};
 use milena_config::describe::{self, Entry, Given};
+use milena_config::dynamic::Levels;
 use milena_config::option::Kind;
-use milena_engine::metadata::{ConfigKind, ConfigResource, check_topic_name};
+use milena_config::topic_config::Overrides;
+use milena_engine::metadata::{ConfigKind, ConfigResource, Image, MinIsr, check_topic_name};
 use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -109,21 +112,43 @@ fn entries(context: &Context<'_>, kind: i8, name: &str) -> Result<Vec<Entry>, Re
     Ok(match kind {
         ConfigKind::Topic => {
             check_topic_name(name)?;
-            if image.topic(name).is_none() {
-                return Err(Refusal::of(ErrorCode::UnknownTopicOrPartition));
-            }
-            describe::topic(&overrides, &broker.node.options.levels())
+            let topic = image.topic(name).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?;
+            let replicas = topic.partitions.values().map(|partition| partition.replicas.len() - partition.adding.len()).min();
+            of_topic(&image, &overrides, &broker.node.options.levels(), replicas.unwrap_or(0))
         }
         ConfigKind::Broker if name.is_empty() => describe::cluster(&broker.node.options.levels()),
         ConfigKind::Broker => {
             check_is_this_broker(context, name)?;
-            describe::broker(&broker.node.options.levels())
+            of_broker(&image, &broker.node.options.levels())
         }
         ConfigKind::Group if name.is_empty() => return Err(invalid("a group resource needs a name")),
         ConfigKind::Group => describe::group(&overrides, &broker.node.options.levels()),
         ConfigKind::ClientMetrics if name.is_empty() => return Err(invalid("a client metrics resource needs a name")),
         ConfigKind::ClientMetrics => describe::client_metrics(&overrides),
     })
+}
+
+/// The options of a topic whose partitions have at least so many `replicas`.
+pub(super) fn of_topic(image: &Image, overrides: &Overrides, levels: &Levels, replicas: usize) -> Vec<Entry> {
+    let mut entries = describe::topic(overrides, levels);
+    if image.min_isr_with(Some(overrides), &levels.file) == MinIsr::ByReplicas {
+        describe::set_default(&mut entries, MIN_INSYNC_REPLICAS.row.name, MinIsr::ByReplicas.for_replicas(replicas));
+    }
+    entries
+}
+
+/// An unset replication factor and minimum are shown as a new topic would get them.
+fn of_broker(image: &Image, levels: &Levels) -> Vec<Entry> {
+    let (mut entries, mut factor) = (describe::broker(levels), levels.file.get(DEFAULT_REPLICATION_FACTOR));
+    if !levels.file.is_given(DEFAULT_REPLICATION_FACTOR) {
+        factor = image.unset_replication_factor().into();
+        describe::set_default(&mut entries, DEFAULT_REPLICATION_FACTOR.row.name, factor);
+    }
+    if image.min_isr_with(None, &levels.file) == MinIsr::ByReplicas {
+        let minimum = MinIsr::ByReplicas.for_replicas(usize::try_from(factor).unwrap_or(0));
+        describe::set_default(&mut entries, MIN_INSYNC_REPLICAS.row.name, minimum);
+    }
+    entries
 }
 
 fn to_wire(entry: Entry, wanted: Wanted) -> DescribeConfigsResourceResult {

@@ -187,13 +187,13 @@ fn registration(image: &Image, id: BrokerId) -> Registration {
 
 fn topic_view(image: &Image, topic: &Topic, settings: &Settings) -> TopicView {
     let ids = |brokers: &[BrokerId]| brokers.iter().map(|id| id.get()).collect::<Vec<i32>>();
-    let min_isr = image.configured_min_isr(&topic.name, settings);
+    let min_isr = image.min_isr(&topic.name, settings);
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let mut view = PartitionView::default();
         (view.index, view.leader) = (index.get(), partition.leader.map(BrokerId::get));
         (view.replicas, view.isr) = (ids(&partition.replicas), ids(&partition.isr));
         (view.adding, view.removing) = (ids(&partition.adding), ids(&partition.removing));
-        view.min_isr = min_isr.min(partition.established_replicas());
+        view.min_isr = min_isr.effective(partition);
         view
     });
     let mut view = TopicView::default();

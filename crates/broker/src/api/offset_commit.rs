@@ -47,8 +47,14 @@ pub(crate) const PIPELINED_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves a request that is not pipelined.
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let group = GroupId::from(&*request.group_id);
+    let shard = (request.generation_id_or_member_epoch >= 0).then(|| context.broker.coordinator.shard(context.node, group.as_str()).ok());
+    let first_in = shard.flatten().filter(|shard| shard.awaits_first_commit(&group));
     let mut commit = Commit::decide(context, request);
     std::future::poll_fn(|task| commit.poll(task)).await;
+    if let Some(shard) = first_in {
+        Box::pin(shard.store_empty_starts(context.replicas, &group, |_, _| true)).await;
+    }
     commit.into_response(context)
 }
 

@@ -150,6 +150,11 @@ async fn fetch(
     let group = GroupId::from(group);
     // Sorted before the shard's lock is taken: under it each partition is looked at once, and only what is there is copied.
     let asked = wanted.map(|wanted| distinct(&wanted, repeats).map(|distinct| (wanted, distinct))).transpose()?;
+    if let Some((_, distinct)) = &asked {
+        let by_name: BTreeMap<&str, _> = distinct.iter().map(|((name, _), partitions)| (name.as_str(), partitions)).collect();
+        let is_asked = |name: &str, index| by_name.get(name).is_some_and(|partitions| partitions.contains(&PartitionIndex(index)));
+        Box::pin(shard.store_empty_starts(context.replicas, &group, is_asked)).await;
+    }
     let look = |machine: &GroupShard| {
         machine.may_fetch(&group, member.as_ref(), epoch)?;
         let (wanted, distinct) = asked.unwrap_or_else(|| everything(machine, &group, &image, context.version));

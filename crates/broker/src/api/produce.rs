@@ -128,6 +128,8 @@ enum Outcome {
         tenure: Tenure,
         base_offset: Offset,
         counts_at: Offset,
+        /// With acks=1, it waits for its commit because the leader may change.
+        is_held: bool,
         stamped: Option<Timestamp>,
         log_start: Offset,
     },
@@ -250,7 +252,9 @@ impl PendingProduce {
     /// Everything it waits for has come, or the time is over.
     pub(crate) fn is_ready(&self, now: Monotonic) -> bool {
         let done = |item: &Item| match &item.outcome {
-            Outcome::Appended { partition, tenure, counts_at, .. } => reached(partition, self.acks, *tenure, *counts_at) != Ok(false),
+            Outcome::Appended { partition, tenure, counts_at, is_held, .. } => {
+                reached(partition, self.acks, *is_held, *tenure, *counts_at) != Ok(false)
+            }
             Outcome::NotYet | Outcome::Refused(_) => true,
         };
         // With acks=0 too: what queues at a partition whose turn another connection has stays bounded by its client's ring.
@@ -340,6 +344,7 @@ pub(crate) fn begin(
                 check_compressed_records,
                 metrics: &broker.node.metrics,
                 node: &broker.node,
+                handovers: &broker.replicas.replication.handovers,
                 traffic: broker.traffic.as_deref(),
                 peer,
                 refused: &broker.refused_batches,
@@ -443,6 +448,7 @@ struct Ask<'a> {
     check_compressed_records: bool,
     metrics: &'a Metrics,
     node: &'a crate::cluster::NodeContext,
+    handovers: &'a crate::replica::handover::Handovers,
     /// Of all topics, if Kafka's metrics are on.
     traffic: Option<&'a Traffic>,
     peer: &'a SocketAddr,
@@ -491,7 +497,7 @@ fn append(
     let acks = match ask.acks {
         0 => Acks::None,
         1 => Acks::Leader,
-        _ => Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) },
+        _ => Acks::All,
     };
     let length = checked.size;
     let (bytes, at, stored) = match repack(&config, &checks, &checked, &batch[..length], scratch)? {
@@ -516,6 +522,7 @@ fn append(
         tenure,
         base_offset: appended.base_offset,
         counts_at: appended.counts_at,
+        is_held: ask.acks == 1 && partition.holds_for_handover(ask.handovers, appended.counts_at, ask.by),
         stamped: appended.log_append_time,
         log_start: appended.log_start,
     })
@@ -626,9 +633,10 @@ pub(crate) fn finish(
     encoded.map_err(NoReply::Encode)
 }
 
-/// acks=1 and 0 are content with the segment; acks=all waits until the batch counts.
-fn reached(partition: &Partition, acks: i16, tenure: Tenure, counts_at: Offset) -> Result<bool, Unacknowledged> {
-    if acks == -1 { partition.is_committed(tenure, counts_at) } else { partition.is_written(tenure, counts_at) }
+/// acks=1 and 0 are content with the segment; acks=all waits until the batch counts. So does a held batch, unless nothing can be committed.
+fn reached(partition: &Partition, acks: i16, is_held: bool, tenure: Tenure, counts_at: Offset) -> Result<bool, Unacknowledged> {
+    let awaits_commit = acks == -1 || (is_held && !partition.is_under_min_isr());
+    if awaits_commit { partition.is_committed(tenure, counts_at) } else { partition.is_written(tenure, counts_at) }
 }
 
 /// Returns whether it added any.
@@ -696,8 +704,8 @@ fn tell(metrics: &Metrics, item: &mut Item, acks: i16, told: &mut PartitionProdu
             told.record_errors = refusal.records.into_iter().map(at_fault).collect();
             refused(refusal.error)
         }
-        Outcome::Appended { partition, tenure, base_offset, counts_at, stamped, log_start } => {
-            match reached(&partition, acks, tenure, counts_at) {
+        Outcome::Appended { partition, tenure, base_offset, counts_at, is_held, stamped, log_start } => {
+            match reached(&partition, acks, is_held, tenure, counts_at) {
                 Ok(true) => (0, base_offset.get(), stamped.unwrap_or(Timestamp::NONE).get(), log_start.get()),
                 Ok(false) => failed(ErrorCode::RequestTimedOut),
                 Err(why) => failed(why.into()),

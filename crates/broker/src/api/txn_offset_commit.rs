@@ -109,7 +109,12 @@ async fn commit(
         retention: None,
         partitions,
     };
-    match shard.commit_in_transaction(&broker.replicas, (producer, verification), offsets).await? {
+    let first_of = Some(offsets.group.clone()).filter(|group| shard.awaits_first_commit(group));
+    let reply = shard.commit_in_transaction(&broker.replicas, (producer, verification), offsets).await?;
+    if let Some(group) = first_of {
+        Box::pin(shard.store_empty_starts(&broker.replicas, &group, |_, _| true)).await;
+    }
+    match reply {
         Reply::CommitOffsets(Ok(results)) => {
             broker.node.metrics.offset_commits.add(results.iter().filter(|result| result.is_ok()).count() as u64);
             Ok(results.into_iter().map(|result| result.err().map_or(ErrorCode::None, |error| Refusal::from(error).error)).collect())

@@ -190,7 +190,7 @@ impl<'a> Term<'a> {
             let levels = features.into_iter().map(|(name, level)| Record::FeatureLevel { name, level });
             self.propose(levels.chain(credentials).chain([founding_record()]).collect(), None).await?;
         }
-        let migration = self.metadata.image().migration_records();
+        let migration = self.metadata.activation_records();
         if !migration.is_empty() {
             self.propose(migration, None).await?;
         }

@@ -21,7 +21,7 @@ impl Shard<GroupShard> {
     }
 
     pub(crate) fn watch(&self, group: &GroupId, now: Timestamp) -> Option<(Liveness, Watched)> {
-        self.with_machine(|machine| machine.liveness(group, now).zip(machine.watch(group)))?
+        self.with_machine(|machine| machine.liveness(group, now).filter(|_| !machine.is_idle(group, now)).zip(machine.watch(group)))?
     }
 
     /// Removes the offsets of deleted topics.
@@ -148,10 +148,14 @@ impl Machine for GroupShard {
     }
 }
 
-fn report_expiry(now: Now, Expiry { group, topic, partitions, .. }: &Expiry) {
+fn report_expiry(now: Now, Expiry { group, topic, partitions, is_excess, .. }: &Expiry) {
     static LINES: LazyLock<Limiter<60, 100>> = LazyLock::new(Limiter::default);
-    if let Some(counts) = LINES.admit_at(now.monotonic.0, ()) {
-        tracing::info!(group = ?group.as_str(), topic = topic.as_str(), partitions, suppressed = counts.suppressed, "offsets_expired");
+    let Some(suppressed) = LINES.admit_at(now.monotonic.0, ()).map(|counts| counts.suppressed) else { return };
+    if *is_excess {
+        let hint = "there are too many idle groups; delete those that are no longer used, or set offsets.retention.minutes";
+        tracing::warn!(group = ?group.as_str(), topic = topic.as_str(), partitions, suppressed, hint, "idle_group_expired");
+    } else {
+        tracing::info!(group = ?group.as_str(), topic = topic.as_str(), partitions, suppressed, "offsets_expired");
     }
 }
 

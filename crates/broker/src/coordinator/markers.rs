@@ -221,7 +221,6 @@ impl Coordinator {
                 timestamp: now.wall.get(),
             },
             epoch: if marker.protocol == Protocol::V2 { MarkerEpoch::Bumped } else { MarkerEpoch::Same },
-            min_insync_replicas: usize::try_from(hosted.config().min_insync_replicas).unwrap_or(1),
             by: one_writer(),
         };
         let partition = hosted.led(index)?;

@@ -18,7 +18,9 @@
 //! `batcher`, then `share_state`, `share_work` and `queues`.
 
 mod batcher;
+mod empty_partitions;
 mod groups;
+pub(crate) mod leaders;
 mod load;
 mod machine;
 pub(crate) mod markers;
@@ -169,6 +171,7 @@ pub(crate) fn options(config: &BrokerConfig) -> Options {
         max_size: groups.max_size,
         offset_metadata_max: groups.offsets.metadata_max_bytes,
         retention: groups.offsets.retention,
+        keeps_offsets: !config.settings.is_given(milena_config::broker::OFFSETS_RETENTION_MINUTES),
         retention_check: groups.offsets.retention_check_interval,
         consumer: consumer_options(config),
     }

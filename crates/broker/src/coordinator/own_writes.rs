@@ -35,7 +35,7 @@ pub(crate) async fn append(
         let topic = hosted.by_id(partition.topic_id).filter(|_| partition.tenure() == Some(tenure));
         let config = topic.ok_or(Refusal::of(ErrorCode::NotLeaderOrFollower))?.config();
         let checked = validate::produced(&mut bytes, &checks(&config, now.wall), &mut Vec::new())?;
-        let acks = Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) };
+        let acks = Acks::All;
         let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by: one_writer() };
         let mut turns = Turns::of(replicas);
         let appended = partition.append(now, incoming, Origin::Coordinator(Verification::None), &mut turns);

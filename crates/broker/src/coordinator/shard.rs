@@ -545,7 +545,7 @@ impl<M: Machine> Shard<M> {
         let mut batch = active.encode(now, records, writer.batch, usize::try_from(config.max_message_bytes).unwrap_or(usize::MAX))?;
         let header = BatchHeader::parse(&batch).expect("a batch just built is whole");
         let checked = Checked { header, size: batch.len(), codec: active.batch.codec, dense: true, misdescribed: false };
-        let acks = Acks::All { min_insync_replicas: usize::try_from(config.min_insync_replicas).unwrap_or(1) };
+        let acks = Acks::All;
         let incoming = Incoming { bytes: &mut batch, at: None, checked: &checked, acks, by: one_writer() };
         active.end = self.partition.append(now, incoming, Origin::Coordinator(writer.verification), turns)?.counts_at;
         Ok(())

@@ -115,7 +115,7 @@ fn batch_of(key: Option<&[u8]>, value: &[u8]) -> Vec<u8> {
 fn append(node: &NodeContext, shard: &Shard, mut batch: Vec<u8>, turns: &mut Turns) {
     let header = BatchHeader::parse(&batch).expect("whole");
     let checked = Checked { header, size: batch.len(), codec: Codec::None, dense: true, misdescribed: false };
-    let acks = Acks::All { min_insync_replicas: 1 };
+    let acks = Acks::All;
     let incoming = Incoming { bytes: &mut batch, at: None, checked: &checked, acks, by: Waiter(u64::MAX) };
     shard.partition.append(node.now(), incoming, Origin::Client(Verification::None), turns).expect("appended");
 }

@@ -125,7 +125,7 @@ impl Driver {
         findings.extend(self.notes(&link, &view).await);
         self.node.os.clock.sleep_until(quiet_at.0).await;
         let (survey, obstacles) = self.compare(&link, &earlier).await?;
-        trial.extend(findings.iter().cloned().chain(obstacles).chain(Overdue::of(&survey).preview(&link)));
+        trial.extend(findings.iter().cloned().chain(obstacles).chain(Overdue::of(&survey).note()));
         let overview = self.overview(&link, &survey, trial);
         if dry_run || !is_clear(&overview) {
             return Ok(Checked { overview, ready: None });
@@ -146,7 +146,7 @@ impl Driver {
         };
         self.ensure_transactions_topic(&link, &survey).await?;
         self.memory.overdue = Overdue::of(&survey);
-        let retention_pauses = self.memory.overdue.pauses(&link);
+        let retention_pauses = self.memory.overdue.pauses();
         Ok(Checked { overview, ready: Some((link, CopiedState { retention_pauses, ..copied })) })
     }
 
@@ -203,7 +203,7 @@ impl Driver {
     /// Waits until every broker accepts writes, and checks that the source has received nothing meanwhile.
     async fn confirm_promotion(&mut self, mut findings: Vec<Finding>) -> Result<Overview, Problem> {
         let link = self.link()?;
-        findings.extend(self.overdue_notes());
+        findings.extend(self.memory.overdue.note());
         findings.extend(self.await_brokers(&link).await);
         let view = self.view(&link).await;
         let survey = self.survey(&link, view.as_ref(), Depth::Usual).await;
@@ -250,13 +250,13 @@ impl Driver {
             if !dry_run {
                 self.step(&link, if was_paused { LinkStep::Pause } else { LinkStep::Resume }).await?;
             }
-            let findings = notes_of(&losses).chain(restart_note(&link)).chain(overdue.preview(&link)).chain(obstacles).collect();
+            let findings = notes_of(&losses).chain(restart_note(&link)).chain(overdue.note()).chain(obstacles).collect();
             return Ok(Overview { ended_at: self.node.monotonic(), partitions, findings, losses: Some(losses), ..Overview::default() });
         };
         losses.failed_over_at_ms = Some(began_at.get());
         // Before the step, whose response may be lost although it takes effect.
         self.memory.failover = Some(losses.clone());
-        let retention_pauses = overdue.pauses(&link);
+        let retention_pauses = overdue.pauses();
         self.memory.overdue = overdue;
         self.step(&link, LinkStep::BeginFailover(CopiedState { report: losses.encode(), retention_pauses, ..copied })).await?;
         notes_of(&losses).for_each(|note| tracing::warn!(link = link.name, finding = ?note.message, "link_failover_loss"));
@@ -273,7 +273,7 @@ impl Driver {
             let cause = "it is too large or the failover was interrupted";
             notes.push(Finding::new(FindingKind::Note, format!("the report of losses was not stored, because {cause}, {consequence}")));
         }
-        notes.extend(self.overdue_notes());
+        notes.extend(self.memory.overdue.note());
         notes.extend(self.await_brokers(link).await);
         notes
     }

@@ -383,7 +383,8 @@ impl Slot {
             .map_err(|error| Problem::lasting(format!("the source sent invalid data: {error}")))?;
         // A throttled Kafka may leave the offsets unset.
         self.source_start = self.source_start.max(Offset(data.log_start_offset));
-        let response = Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: self.source_start };
+        let response =
+            Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: self.source_start, arrived: None };
         if self.partition.append_linked(replicas, (replicas.node.now(), registration.waiter()), (sent, response), turns).map_err(stopped)? {
             replicas.node.metrics.link_fetched_bytes.add(bytes.len() as u64);
             (self.previous_end, self.source_end) = (sent.end, Some(response.high_watermark));

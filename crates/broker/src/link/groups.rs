@@ -14,6 +14,7 @@ use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
 use super::driver::{Depth, Driver};
+use super::held_back::HeldBack;
 use super::losses::Check;
 use super::nodes::{Action, GroupCopy, Imported, OffsetCopy};
 use super::observations::Problem;
@@ -40,6 +41,7 @@ pub(super) struct Groups {
     pub(super) active: BTreeSet<String>,
     /// The last count of deletions that each broker here has reported.
     deletions: BTreeMap<BrokerId, u64>,
+    held_back: HeldBack,
 }
 
 impl Groups {
@@ -108,6 +110,7 @@ impl Driver {
         let listed: BTreeSet<String> = groups.iter().map(|group| group.listed.group_id.clone()).collect_by_insert();
         if plan.findings.is_empty() {
             self.groups.copied.retain(|group, _| listed.contains(group));
+            self.groups.held_back.retain(&listed);
             self.memory.groups_ahead.retain(|group| listed.contains(group));
             Box::pin(self.forget_deleted_groups(link, &listed, wanted)).await;
         } else {
@@ -118,6 +121,12 @@ impl Driver {
         self.groups.active.clear();
         for group in groups {
             self.plan_group(&mut plan, group, (&topics, survey), &held_before);
+        }
+        let (now, complete_at) = (self.node.monotonic(), self.groups.held_back.complete_at(survey, is_final));
+        for (group, copy) in plan.copies.iter_mut().filter(|(_, copy)| !copy.is_share) {
+            let admitted = self.groups.held_back.admit(now, copy.clone(), complete_at);
+            plan.held.extend((admitted != *copy).then(|| group.clone()));
+            *copy = admitted;
         }
         if is_final {
             let behind = plan.incomplete.iter().map(|group| format!("group {group:?} has an offset that cannot be copied yet"));

@@ -16,6 +16,7 @@ mod fence;
 mod fetcher;
 mod group_upkeep;
 mod groups;
+mod held_back;
 mod integrity;
 mod lookup;
 mod losses;

@@ -58,6 +58,7 @@ struct Remembered {
     source_end: Option<i64>,
     /// The time since the copy was last known to be complete.
     behind_ms: Option<u64>,
+    complete_at: Option<Monotonic>,
     stop: Option<String>,
     /// The source's end has moved since the failover, and recently.
     is_written: bool,
@@ -139,6 +140,7 @@ impl Driver {
                 compared.remembered.is_unlisted = history.is_unlisted;
                 compared.remembered.source_end = history.copy.source_end;
                 compared.remembered.behind_ms = history.copy.complete_at.map(|at| millis(now - at).max(1));
+                compared.remembered.complete_at = history.copy.complete_at;
                 compared.remembered.stop.clone_from(&history.copy.stop);
             }
             self.histories.insert(compared.key, history);
@@ -162,6 +164,19 @@ async fn with_ends(connection: &mut Connection, asked: Vec<Place<'_>>) -> Vec<En
 }
 
 impl Compared {
+    /// The copy has every record that the source had at this time.
+    pub(super) fn complete_at(&self) -> Option<Monotonic> {
+        self.remembered.complete_at
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.remembered.stop.is_some()
+    }
+
+    pub(super) fn has_no_lag(&self) -> bool {
+        self.copy.as_ref().zip(self.source.as_ref().ok()).is_some_and(|(copy, (end, _))| copy.high_watermark >= *end)
+    }
+
     /// Why this copy needs an operator. A failure of the whole source is not the copy's own.
     fn stop(&self, has_source: bool) -> Option<String> {
         let of_source = match &self.source {

@@ -202,14 +202,14 @@ fn change_roles(maintenance: &Maintenance, image: &Image, topic: &Topic, indexes
 }
 
 fn assign<'a>(maintenance: &Maintenance, image: &Image, partitions: impl IntoIterator<Item = &'a Arc<Partition>>) {
-    let (me, mut woken) = (maintenance.node.id(), Vec::new());
+    let (me, config, mut woken) = (maintenance.node.id(), maintenance.node.options.config(), Vec::new());
     for partition in partitions {
         let Some(topic) = image.topic_or_held(partition.topic_id) else { continue };
         let Some(published) = topic.partitions.get(&partition.index).filter(|published| published.replicas.contains(&me)) else { continue };
         partition.site().files.set_dormant(topic.is_held());
-        let (name, settings) = (partition.name_in(image), &maintenance.node.config.settings);
-        let min_isr = image.min_insync_replicas(name, published, settings);
-        let by_majority = image.commits_by_majority(name, settings);
+        let (name, settings) = (partition.name_in(image), &config.settings);
+        let min_isr = image.min_isr(name, settings).effective(published);
+        let by_majority = image.commits_by_majority(name, published, settings);
         partition.assign(&maintenance.replicas, image, Assignment { me, published, min_isr, by_majority }, &mut woken);
         if published.directory(me) != mover::directory_of(&maintenance.replicas, partition) && !partition.is_moving() {
             maintenance.mover.on_misplaced(partition);

@@ -35,6 +35,7 @@ pub(crate) struct Events {
     pub(crate) route_changed: Notify,
     /// This broker leads a partition with followers, whose lag must be checked.
     pub(crate) has_followers: Notify,
+    pub(crate) handovers: super::handover::Handovers,
     /// Since when some partition has been in doubt.
     doubted_since: Mutex<Option<Monotonic>>,
     /// The replicas whose disks were slow, and until when that counts.

@@ -11,6 +11,7 @@ pub(crate) mod directory_failure;
 mod errors;
 pub(crate) mod events;
 pub(crate) mod freeing;
+pub(crate) mod handover;
 pub(crate) mod held;
 pub mod journal;
 pub mod log_dirs;

@@ -14,7 +14,7 @@ use milena_engine::journal::Key;
 use milena_engine::log::Epochs;
 use milena_engine::replica::follower::{self, Fetched, InvalidRecords};
 use milena_engine::replica::transit::RESPONSE_BYTES_MAX;
-use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId, Waiter};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, Timestamp, TopicId, Waiter};
 use milena_protocol::extensions;
 use milena_protocol::messages::fetch_request::{FetchPartition, FetchRequest};
 use milena_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
@@ -375,7 +375,8 @@ impl Slots {
         if slot.is_throttled {
             replicas.throttles.charge(Side::Follower, bytes.len() as u64);
         }
-        let response = Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: Offset(data.log_start_offset) };
+        let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
+        let response = Response { records, frame, high_watermark, log_start, arrived: arrival_in(data) };
         consistent(slot.partition.copy(replicas, (replicas.node.now(), self.waiter), (sent, response), &epochs_in(data), turns))?;
         if is_stalled {
             slot.partition.on_stalled(replicas);
@@ -409,7 +410,11 @@ fn compaction_in(data: &PartitionData) -> Option<Offset> {
     Some(Offset(i64::from_be_bytes(extensions::COMPACTED_TO.find(&data.unknown_tagged_fields)?[..].try_into().ok()?)))
 }
 
-/// Empty unless the records are compacted and the leader has release 0.8.0 or later.
+fn arrival_in(data: &PartitionData) -> Option<Timestamp> {
+    Some(Timestamp(i64::from_be_bytes(extensions::ARRIVED_AT.find(&data.unknown_tagged_fields)?[..].try_into().ok()?)))
+}
+
+/// Empty unless the records are compacted.
 fn epochs_in(data: &PartitionData) -> Epochs {
     extensions::COMPACTED_EPOCHS.find(&data.unknown_tagged_fields).and_then(|text| Epochs::parse(text).ok()).unwrap_or_default()
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use milena_config::dynamic::{MANAGED, NOT_LIVE, ONE_LISTENER, is_for_one_listener, kind_without_row};
 use milena_config::option::Effect;
 use milena_config::{BrokerConfig, Levels, broker};
-use milena_engine::metadata::{ConfigResource, Delta, Image};
+use milena_engine::metadata::{ConfigResource, Delta, Image, MinIsr};
 use milena_engine::types::BrokerId;
 use milena_support::CollectByInsert;
 
@@ -66,6 +66,16 @@ impl Options {
         let names: BTreeSet<&String> = levels.cluster.keys().chain(levels.broker.keys()).collect_by_insert();
         let is_unknown = |name: &&String| name.starts_with("milena.") && broker::row(name).is_none() && kind_without_row(name).is_none();
         names.into_iter().filter(is_unknown).cloned().collect()
+    }
+
+    /// Warns if this broker's file sets `min.insync.replicas`, and that of the controller does not.
+    pub(crate) fn warn_of_unused_min_isr(&self, image: &Image) {
+        let (row, file) = (broker::MIN_INSYNC_REPLICAS.row, &self.file.settings);
+        if let Some(in_file) = file.given(row).filter(|_| image.min_isr_with(None, file) == MinIsr::ByReplicas) {
+            let (option, in_file, in_effect) = (row.name, in_file.to_string(), "2 with three or more replicas, otherwise 1");
+            let hint = "the active controller's file decides it; set it in the files of the controllers";
+            tracing::warn!(option, in_file, in_effect, hint, "file_option_overridden");
+        }
     }
 
     /// Takes over what `delta` changed; whether it changed anything of this broker's.

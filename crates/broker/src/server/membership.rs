@@ -70,18 +70,20 @@ impl Membership {
         cluster.want(WantedState::Serving);
         let is_unfenced = |image: &Image| image.is_live(cluster.node);
         unless_failed(&replicas.node, cluster.wait_for_image("the controller has not unfenced this broker", is_unfenced)).await?;
+        replicas.node.options.warn_of_unused_min_isr(&replicas.node.image());
         cluster_events::log_from_now(&replicas.node);
         Ok(())
     }
 
     /// Hands this broker's leaderships to other brokers. Waits for half of `deadline` or of the session timeout at most, because the quorum
     /// may be gone.
-    pub(super) async fn leave(&self, node: &NodeContext, deadline: Duration) {
-        let cluster = &node.cluster;
+    pub(super) async fn leave(&self, replicas: &Replicas, deadline: Duration) {
+        let (node, cluster) = (&replicas.node, &replicas.node.cluster);
         let Some(epoch) = cluster.broker_epoch() else { return };
         if cluster.is_lone() || !node.config.leadership().controlled_shutdown {
             return;
         }
+        let _handover = replicas.begin_handover().await;
         cluster.want(WantedState::ShutDown);
         let has_left = |image: &Image| image.broker(cluster.node).is_none_or(|own| own.epoch != epoch || own.in_controlled_shutdown);
         let limit = deadline.min(node.config.quorum.broker_session_timeout) / 2;

@@ -374,7 +374,7 @@ impl Server {
         if !node.stopping.has_begun() {
             self.exposed.set_health(Health::Stopping);
         }
-        self.membership.leave(node, deadline).await;
+        self.membership.leave(replicas, deadline).await;
         node.stopping.ask();
         // The first reason stands.
         let why = node.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });

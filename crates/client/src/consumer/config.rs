@@ -87,7 +87,8 @@ pub struct ConsumerConfig {
     pub(super) auto_commit_interval: Duration,
     pub(super) auto_offset_store: bool,
     pub(super) partition_eof: bool,
-    pub(super) offset_reset: OffsetReset,
+    /// `None` unless it was stated.
+    pub(super) offset_reset: Option<OffsetReset>,
     pub(super) isolation: IsolationLevel,
     pub(super) fetch_min_bytes: usize,
     pub(super) fetch_max_bytes: usize,
@@ -115,7 +116,7 @@ const PROPERTIES: &[Property<ConsumerConfig>] = &[
     ("max.poll.records", |c, v| size(v, 1).map(|v| c.max_poll_records = v)),
     ("enable.auto.commit", |c, v| boolean(v).map(|v| c.auto_commit = Some(v))),
     ("auto.commit.interval.ms", |c, v| millis(v).map(|v| c.auto_commit_interval = v)),
-    ("auto.offset.reset", |c, v| offset_reset(v).map(|v| c.offset_reset = v)),
+    ("auto.offset.reset", |c, v| offset_reset(v).map(|v| c.offset_reset = Some(v))),
     ("isolation.level", |c, v| choice(v, ISOLATION_LEVELS).map(|v| c.isolation = v)),
     ("fetch.min.bytes", |c, v| size(v, 0).map(|v| c.fetch_min_bytes = v)),
     ("fetch.max.bytes", |c, v| size(v, 0).map(|v| c.fetch_max_bytes = v)),
@@ -172,8 +173,8 @@ impl ConsumerConfig {
             auto_commit_interval: Duration::from_secs(5),
             auto_offset_store: true,
             partition_eof: false,
-            offset_reset: OffsetReset::Latest,
-            isolation: IsolationLevel::ReadUncommitted,
+            offset_reset: None,
+            isolation: IsolationLevel::ReadCommitted,
             fetch_min_bytes: 1,
             fetch_max_bytes: 50 << 20,
             partition_max_bytes: 1 << 20,
@@ -252,10 +253,11 @@ impl ConsumerConfig {
         self
     }
 
-    /// `auto.offset.reset`. Default: latest.
+    /// `auto.offset.reset`. By default, a partition without a committed offset starts at its end, or in a transaction session at its
+    /// beginning. A consumer whose next records were deleted, or whose topic was recreated, then continues at the first record.
     #[must_use]
     pub fn auto_offset_reset(mut self, reset: OffsetReset) -> Self {
-        self.offset_reset = reset;
+        self.offset_reset = Some(reset);
         self
     }
 
@@ -288,7 +290,7 @@ impl ConsumerConfig {
         self
     }
 
-    /// `isolation.level`. Default: read uncommitted.
+    /// `isolation.level`. Default: read committed.
     #[must_use]
     pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
         self.isolation = level;
@@ -363,7 +365,19 @@ impl ConsumerConfig {
             return Err(Error::new(ErrorKind::Config, message));
         }
         self.group()?;
-        Ok(self.auto_commit(false))
+        // Otherwise a partition that moves before its first commit would start at its end again.
+        let reset = self.offset_reset.unwrap_or(OffsetReset::Earliest);
+        Ok(self.auto_commit(false).auto_offset_reset(reset))
+    }
+
+    /// Where a partition without a position starts.
+    pub(super) fn first_reset(&self) -> OffsetReset {
+        self.offset_reset.unwrap_or(OffsetReset::Latest)
+    }
+
+    /// Where a partition continues whose position no longer exists.
+    pub(super) fn later_reset(&self) -> OffsetReset {
+        self.offset_reset.unwrap_or(OffsetReset::Earliest)
     }
 
     /// A custom assignor rebalances and encodes its members like the cooperative one.

@@ -157,7 +157,7 @@ impl Fetcher {
                 let committed = shared.committed(&partitions, deadline_after(shared.config.client.api_timeout / 2)).await;
                 let phase = |partition: &TopicPartition| match committed.as_ref().map_err(Error::clone)?.get(partition) {
                     Some(committed) => Ok(Phase::at(Position { offset: committed.offset, epoch: committed.leader_epoch.unwrap_or(-1) })),
-                    None => Ok(Phase::Reset(shared.config.offset_reset)),
+                    None => Ok(Phase::Reset(shared.config.first_reset())),
                 };
                 partitions.iter().map(|partition| (partition.clone(), phase(partition).map(Found::Phase))).collect()
             });
@@ -305,7 +305,13 @@ impl Fetcher {
             let Some(partition) = state.current(&name, tokens[&name]) else { continue };
             partition.looking_up = false;
             match answer {
-                Ok(Found::Phase(phase)) => (partition.phase, partition.waiting) = (phase, None),
+                Ok(Found::Phase(phase)) => {
+                    (partition.phase, partition.waiting) = (phase, None);
+                    // A position beyond the end has skipped nothing.
+                    if partition.out_of_range.take().zip(partition.consumed()).is_some_and(|(position, start)| position >= start.offset) {
+                        partition.phase = Phase::Reset(super::OffsetReset::Latest);
+                    }
+                }
                 Ok(Found::EpochEnd { leader_epoch, end }) => state.on_epoch_end(&name, leader_epoch, end, &self.shared.config),
                 Err(error) => {
                     self.router.demand(Demand::Stale);

@@ -68,7 +68,7 @@ impl<F: Fn(i32) -> Readiness> Planner<'_, F> {
         }
         for name in std::mem::take(&mut plan.recreated) {
             tracing::warn!(partition = %name, "topic_recreated");
-            state.reposition(&name, Phase::Reset(self.config.offset_reset));
+            state.reposition(&name, Phase::Reset(self.config.later_reset()));
             plan.wake_at.include(self.now);
         }
         for (name, error) in std::mem::take(&mut plan.failed) {
@@ -92,7 +92,7 @@ impl<F: Fn(i32) -> Readiness> Planner<'_, F> {
             return true;
         }
         if partition.phase == Phase::New {
-            partition.phase = Phase::Reset(self.config.offset_reset);
+            partition.phase = Phase::Reset(self.config.first_reset());
         }
         if partition.phase == Phase::Reset(OffsetReset::None) {
             plan.failed.extend(partition.is_readable().then(|| (name.clone(), no_offset())));
@@ -188,7 +188,7 @@ impl State {
         } else if has_buffered {
             // The application may not have seen any removed record. Its own position is validated next.
             self.rewind(name);
-        } else if config.offset_reset == OffsetReset::None {
+        } else if config.offset_reset == Some(OffsetReset::None) {
             let message = format!("the log was truncated to offset {}, below the position {offset}; seek to continue", end.offset);
             self.fail(name, Error::new(ErrorKind::LogTruncated, message));
         } else {
@@ -279,7 +279,7 @@ impl State {
                 partition.waiting = None;
             }
             Some(ErrorCode::OffsetOutOfRange) if config.fails_out_of_range => self.fail(name, error.with_kind(ErrorKind::NoOffset)),
-            Some(ErrorCode::OffsetOutOfRange) if config.offset_reset == OffsetReset::None => {
+            Some(ErrorCode::OffsetOutOfRange) if config.offset_reset == Some(OffsetReset::None) => {
                 self.fail(
                     name,
                     error.context(format_args!("offset {offset}, and auto.offset.reset is none")).with_kind(ErrorKind::NoOffset),
@@ -287,7 +287,8 @@ impl State {
             }
             Some(ErrorCode::OffsetOutOfRange) => {
                 tracing::warn!(partition = %name, offset, "offset_out_of_range");
-                self.reposition(name, Phase::Reset(config.offset_reset));
+                self.reposition(name, Phase::Reset(config.later_reset()));
+                self.partitions.get_mut(name).into_iter().for_each(|it| it.out_of_range = config.offset_reset.is_none().then_some(offset));
             }
             Some(ErrorCode::CorruptMessage) => self.fail(name, error.permanent().with_kind(ErrorKind::CorruptRecord)),
             Some(ErrorCode::UnknownServerError) => self.fail(name, error.transient()),

@@ -115,6 +115,8 @@ pub(super) struct Partition {
     pub(super) end_offset: Option<i64>,
     /// The offset of the last end marker under this token.
     pub(super) marked_end: Option<i64>,
+    /// The position that was outside the log, while the log start is looked up without a stated `auto.offset.reset`.
+    pub(super) out_of_range: Option<i64>,
     /// Empty unless `enable.auto.offset.store` is off.
     pub(super) unfinished: Unfinished,
     /// An offset lookup for this token is in flight.
@@ -174,7 +176,7 @@ impl Partition {
 
 impl State {
     pub(super) fn new(config: &ConsumerConfig) -> Self {
-        Self { has_offset_store: !config.auto_offset_store, reset_skips: config.offset_reset != OffsetReset::Earliest, ..Self::default() }
+        Self { has_offset_store: !config.auto_offset_store, reset_skips: config.first_reset() != OffsetReset::Earliest, ..Self::default() }
     }
 
     pub(super) fn partition(&mut self, partition: &TopicPartition) -> Result<&mut Partition> {
@@ -200,6 +202,7 @@ impl State {
             topic_id: Uuid::ZERO,
             end_offset: None,
             marked_end: None,
+            out_of_range: None,
             unfinished: Unfinished::default(),
             looking_up: false,
             read_replica: None,
@@ -222,7 +225,7 @@ impl State {
         if let Some(state) = self.partitions.get_mut(partition) {
             let had_buffered = state.has_buffered();
             (state.token, state.phase, state.looking_up, state.error) = (token, phase, false, None);
-            (state.waiting, state.retry_at, state.marked_end) = (None, None, None);
+            (state.waiting, state.retry_at, state.marked_end, state.out_of_range) = (None, None, None, None);
             state.unfinished.forget_from(state.consumed().map_or(i64::MIN, |position| position.offset));
             if had_buffered {
                 self.ready.retain(|fetched| fetched.partition != *partition);

@@ -105,6 +105,14 @@ async fn a_position_out_of_range_is_reset_or_reported() {
     resetting.seek(partition, SeekTo::Offset(2)).unwrap();
     assert_eq!(take(&mut resetting, 1).await[0].offset(), 5);
 
+    let mut unstated = milena_client::Consumer::new(milena_client::ConsumerConfig::new(bootstrap())).unwrap();
+    unstated.assign(topic.partitions.clone()).unwrap();
+    assert_eq!(unstated.position(partition).await.unwrap(), 10);
+    unstated.seek(partition, SeekTo::Offset(2)).unwrap();
+    assert_eq!(take(&mut unstated, 1).await[0].offset(), 5);
+    unstated.seek(partition, SeekTo::Offset(99)).unwrap();
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(500), unstated.recv()).await.is_err(), "it repeats nothing");
+
     let mut strict = topic.reader(bootstrap(), &[("auto.offset.reset", "none")]);
     assert_eq!(within(strict.recv()).await.unwrap_err().kind(), ErrorKind::NoOffset);
     assert_eq!(strict.position(partition).await.unwrap_err().kind(), ErrorKind::NoOffset);

@@ -28,7 +28,8 @@ options! { GROUPS_ROWS:
     OFFSETS_COMMIT_TIMEOUT_MS: int "offsets.commit.timeout.ms" = "5000", AtLeast(1), High, ReadOnly, Works;
     /// Longest text that a client may attach to a committed offset.
     OFFSET_METADATA_MAX_BYTES: int "offset.metadata.max.bytes" = "4096", Any, High, ReadOnly, Works;
-    /// How long committed offsets are kept after the last member leaves their group.
+    /// How long committed offsets are kept after the last member leaves their group. Unless it is set, they last as long as their topic,
+    /// for up to 200 groups per partition of `__consumer_offsets` that have been empty for this long.
     OFFSETS_RETENTION_MINUTES: int "offsets.retention.minutes" = "10080", AtLeast(1), High, ReadOnly, Works;
     /// How often committed offsets are checked for expiry.
     OFFSETS_RETENTION_CHECK_INTERVAL_MS: long "offsets.retention.check.interval.ms" = "600000", AtLeast(1), High, ReadOnly, Works;

@@ -4,8 +4,8 @@ use crate::option::options;
 
 options! { MILENA_ROWS:
     /// What an acknowledgement with acks=all guarantees. `power-safe`: every in-sync replica has the batch on stable storage. `majority`:
-    /// all have written it and all but one have it on stable storage, which hides one slow disk. It applies to new topics only, and needs
-    /// `min.insync.replicas=2`. `page-cache`, as in Kafka: all have written it, and a power cut on all of them may lose it.
+    /// all have written it and all but one have it on stable storage, which hides one slow disk. It applies only to new topics whose
+    /// `min.insync.replicas` is at least 2 and below their replication factor. `page-cache`, as in Kafka: all have written it, and a power cut on all of them may lose it.
     DURABILITY: string "durability" = "power-safe", OneOf(&["majority", "page-cache", "power-safe"]), High, ReadOnly, Works, own;
     /// Records logins, denials and administrative changes in the topic `__milena_audit`. A change that cannot be recorded is refused.
     /// Set it for the whole cluster: a node without it records nothing.

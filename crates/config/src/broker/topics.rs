@@ -6,13 +6,14 @@ use crate::reasons::{AUTOTUNING, PURGATORY};
 options! { TOPICS_ROWS:
     /// Default number of partitions of a new topic.
     NUM_PARTITIONS: int "num.partitions" = "1", AtLeast(1), Medium, ReadOnly, Works;
-    /// Default replication factor of a new topic.
+    /// Default replication factor of a new topic. Unless it is set, it is the number of brokers, up to three.
     DEFAULT_REPLICATION_FACTOR: int "default.replication.factor" = "1", Any, Medium, ReadOnly, Works;
     /// Whether a topic is created when a client requests metadata for one that does not exist.
     AUTO_CREATE_TOPICS_ENABLE: boolean "auto.create.topics.enable" = "true", Any, High, ReadOnly, Works;
     /// Whether topics can be deleted.
     DELETE_TOPIC_ENABLE: boolean "delete.topic.enable" = "true", Any, High, ReadOnly, Works;
     /// How many replicas must hold a batch before a write with acks=all is acknowledged; with fewer in sync it is refused.
+    /// Unless it is set, it is 2 for a partition with three or more replicas.
     MIN_INSYNC_REPLICAS: int "min.insync.replicas" = "1", AtLeast(1), High, ClusterWide, Works;
     /// Whether a replica that may lack acknowledged records can become leader when no other is left.
     UNCLEAN_LEADER_ELECTION_ENABLE: boolean "unclean.leader.election.enable" = "false", Any, High, ClusterWide, Works;

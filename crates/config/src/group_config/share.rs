@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{GroupConfig, MembershipOptions, Values};
+use crate::broker::GROUP_SHARE_DELIVERY_COUNT_LIMIT;
 use crate::option::OptionRow;
 use crate::settings::{BadValue, Settings};
 use crate::topic_config::Overrides;
@@ -10,8 +11,10 @@ use crate::value::{Value, ValueError};
 use crate::{group, topic};
 
 /// The default of `share.record.lock.duration.ms` in a work queue.
-pub(crate) const WORK_QUEUE_LOCK_MS: i32 = 1_800_000;
-/// Its limit in a work queue. The broker's limit protects against dead members, whose locks a work queue ends by itself.
+const WORK_QUEUE_LOCK_MS: i32 = 1_800_000;
+/// The default of `share.retry.backoff.ms` in a work queue.
+const WORK_QUEUE_BACKOFF_MS: i32 = 1000;
+/// The limit of the lock duration in a work queue. The broker's limit protects against dead members, whose locks a work queue ends by itself.
 pub(super) const WORK_QUEUE_LOCK_MAX_MS: i32 = 43_200_000;
 
 /// The effective delivery options of one share group.
@@ -21,6 +24,8 @@ pub struct ShareConfig {
     pub offset_reset: OffsetReset,
     pub read_committed: bool,
     pub delivery_limit: i16,
+    /// Whether a record is given up at the limit. A work queue without a dead-letter topic or a stated limit never gives one up.
+    pub gives_up: bool,
     pub lock_duration: Duration,
     pub max_locks: i64,
     pub may_renew: bool,
@@ -56,14 +61,18 @@ impl ShareConfig {
                 .map_or(OffsetReset::Latest, OffsetReset::ByDuration),
         };
         let delay_max = Duration::from_millis(values.get(group::SHARE_DELAY_MAX_MS).unsigned_abs());
+        let dead_letter_topic = Some(values.get(group::DEAD_LETTER_TOPIC_NAME)).filter(|name| !name.is_empty());
+        let states_limit =
+            overrides.contains_key(group::SHARE_DELIVERY_COUNT_LIMIT.row.name) || broker.is_given(GROUP_SHARE_DELIVERY_COUNT_LIMIT);
         Self {
+            gives_up: !is_work_queue(overrides) || states_limit || dead_letter_topic.is_some(),
             offset_reset,
             read_committed: values.get(group::SHARE_ISOLATION_LEVEL) == "read_committed",
             delivery_limit: i16::try_from(values.bounded(group::SHARE_DELIVERY_COUNT_LIMIT)).unwrap_or(i16::MAX),
             lock_duration: values.ms(group::SHARE_RECORD_LOCK_DURATION_MS),
             max_locks: values.bounded(group::SHARE_PARTITION_MAX_RECORD_LOCKS).into(),
             may_renew: values.get(group::SHARE_RENEW_ACKNOWLEDGE_ENABLE),
-            dead_letter_topic: Some(values.get(group::DEAD_LETTER_TOPIC_NAME)).filter(|name| !name.is_empty()),
+            dead_letter_topic,
             dead_letter_copies_record: values.get(group::DEAD_LETTER_COPY_RECORD_ENABLE),
             backoff: values.ms(group::SHARE_RETRY_BACKOFF_MS),
             backoff_max: values.ms(group::SHARE_RETRY_BACKOFF_MAX_MS),
@@ -92,8 +101,20 @@ pub fn is_work_queue(group: &Overrides) -> bool {
     group.get(row.name).is_some_and(|text| matches!(row.parse(text), Ok(Value::Boolean(true))))
 }
 
-/// Whether `row` is the lock duration of a work queue, which has its own default and limit.
-pub(crate) fn is_work_queue_lock(group: &Overrides, row: &OptionRow) -> bool {
+/// The default of `row` in a work queue, if `group` is one and that default is not Kafka's.
+pub(crate) fn work_queue_default(group: &Overrides, row: &OptionRow) -> Option<Value> {
+    let defaults = [
+        (group::SHARE_RECORD_LOCK_DURATION_MS.row, Value::Int(WORK_QUEUE_LOCK_MS)),
+        (group::SHARE_AUTO_OFFSET_RESET.row, Value::Text("earliest".to_owned())),
+        (group::SHARE_ISOLATION_LEVEL.row, Value::Text("read_committed".to_owned())),
+        (group::SHARE_RETRY_BACKOFF_MS.row, Value::Int(WORK_QUEUE_BACKOFF_MS)),
+        (group::SHARE_DELAY_ENABLE.row, Value::Boolean(true)),
+    ];
+    is_work_queue(group).then_some(defaults)?.into_iter().find(|(other, _)| other.name == row.name).map(|(_, value)| value)
+}
+
+/// Whether `row` is the lock duration of a work queue, which has its own limit.
+pub(super) fn is_work_queue_lock(group: &Overrides, row: &OptionRow) -> bool {
     row.name == group::SHARE_RECORD_LOCK_DURATION_MS.row.name && is_work_queue(group)
 }
 

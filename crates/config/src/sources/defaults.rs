@@ -1,7 +1,10 @@
-//! The lowest source: the container image's file, or the built-in values for running without a file.
+//! The lowest source: the container image's file, or the built-in values.
+
+use std::path::Path;
 
 use super::merge::Merge;
 use super::{Notice, listeners, synonyms};
+use crate::broker::LOG_DIR;
 use crate::listener::parse_listener;
 use crate::properties::Properties;
 use crate::{BrokerConfig, property};
@@ -25,6 +28,32 @@ pub(super) fn apply_built_in(properties: &mut Properties, notices: &mut Vec<Noti
         if synonyms::find_set(properties, name).is_none() {
             properties.set(name, value);
         }
+    }
+}
+
+/// Keeps the data directory and the listener of a node without a file, where a file names none. Kafka would use `/tmp` and every interface.
+///
+/// A file with a node ID or an address for others was written for Kafka or for a cluster, so it keeps Kafka's listener.
+pub(super) fn apply_below_file(merge: &mut Merge<'_>, read_meta: &dyn Fn(&Path) -> Option<Properties>) {
+    let built_in = BrokerConfig::without_file();
+    let is_set = |merge: &Merge<'_>, name| synonyms::find_set(&merge.properties, name).is_some();
+    let (own, kafkas) = (built_in.get("log.dirs").unwrap_or_default(), crate::settings::Settings::default().get(LOG_DIR).join(","));
+    if !is_set(merge, "log.dirs") {
+        match [own, &kafkas].map(|directory| read_meta(Path::new(directory)).is_some()) {
+            [true, true] => merge.refuse(format!("both {own} and {kafkas} hold a node; name the one to use in log.dirs")),
+            [_, false] => merge.properties.set("log.dirs", own),
+            [false, true] => {}
+        }
+    }
+    let is_for_network = ["node.id", ADVERTISED, "controller.quorum.voters"];
+    if is_for_network.into_iter().any(|name| is_set(merge, name)) || merge.properties.get("host.name").is_some() {
+        return;
+    }
+    if !is_set(merge, "listeners") {
+        merge.properties.set("listeners", built_in.get("listeners").unwrap_or_default());
+    } else if merge.properties.get("listeners").is_none() {
+        // `port` alone would bind every interface.
+        merge.properties.set("host.name", "127.0.0.1");
     }
 }
 

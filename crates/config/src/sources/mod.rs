@@ -130,6 +130,8 @@ impl Sources<'_> {
             defaults::apply_image(&defaults, &mut merge);
         } else if self.file.is_none() {
             defaults::apply_built_in(&mut merge.properties, merge.notices);
+        } else {
+            defaults::apply_below_file(&mut merge, read_meta);
         }
         merge.notices.extend(synonyms::shadowed(&merge.properties));
         merge.notices.extend(notice::literal_values(&merge.properties, host));

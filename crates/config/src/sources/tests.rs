@@ -144,3 +144,20 @@ fn a_deliberate_change_of_directory_is_obeyed() {
         assert_eq!((identity(&config), notices), ((1, directory), expected));
     }
 }
+
+#[test]
+fn a_file_moves_no_data_and_opens_no_port_by_leaving_an_option_out() {
+    let loaded = |file: &str, formatted: &[&str]| {
+        let config = load(Some(file.as_bytes()), "", formatted).0;
+        (identity(&config).1.to_owned(), config.listeners[0].host.clone())
+    };
+    for file in ["num.partitions=3", "port=9000"] {
+        assert_eq!(loaded(file, &["milena-data"]), ("milena-data".to_owned(), "127.0.0.1".to_owned()), "{file}");
+    }
+    assert_eq!(loaded("num.partitions=3", &["kafka-logs"]).0, "/tmp/kafka-logs");
+    for file in ["broker.id=1", "node.id=1", "advertised.listeners=PLAINTEXT://broker:9092"] {
+        assert_eq!(loaded(file, &[]).1, "", "{file}");
+    }
+    assert!(try_load(Some(b"num.partitions=3"), "", &["milena-data", "kafka-logs"]).is_err());
+    assert_eq!(loaded("log.dirs=milena-data", &["milena-data", "kafka-logs"]).0, "milena-data");
+}

@@ -1,9 +1,12 @@
 //! Starts a group at offset 0 in the partitions that are added to a topic that it reads.
 //!
-//! A group is *owed* that offset in an added partition if a member has ever joined it, it has a commit in the topic but none in the
-//! partition, and none of its commits *settles* the partition. A commit settles the partitions that its coordinator knew, up to the first
-//! that was owed. That rule reads only recorded state, so it gives the same answer after compaction and on a new coordinator. A group
-//! that begins after the growth settles everything with its first commit.
+//! A group is *owed* that offset in an added partition if it has a commit in the topic but none in the partition, and none of its commits
+//! *settles* the partition. A commit settles the partitions that its coordinator knew, up to the first that was owed. That rule reads only
+//! recorded state, so it gives the same answer after compaction and on a new coordinator. A group that begins after the growth settles
+//! everything with its first commit. One that no member has ever joined must have a commit in all the earlier partitions.
+//!
+//! A group is also owed the partitions that were added while its members were reading the topic. Unless it commits, that ends with its last
+//! member, so a listener that always starts at the end replays nothing.
 //!
 //! A fetch returns an owed offset at once. A sweep stores it, so that lag, links and earlier releases see it too.
 
@@ -36,6 +39,7 @@ pub(super) static START: CommittedOffset = CommittedOffset {
     expires_at: None,
     topic_id: TopicId::NONE,
     settled_partitions: 0,
+    is_lasting: false,
 };
 
 /// The sweep that stores the owed offsets.
@@ -44,6 +48,8 @@ pub(super) struct Sweep {
     armed: Armed,
     /// The group at which it continues.
     next: Option<GroupId>,
+    /// The partition counts of the topics that have grown, when the running groups last learned of them.
+    counts: BTreeMap<TopicId, usize>,
 }
 
 /// What one group has committed in a topic that has added partitions.
@@ -51,6 +57,8 @@ struct Reader<'a> {
     group: &'a Group,
     name: &'a TopicName,
     topic: &'a Topic,
+    /// The first partition that was added while its present members were reading the topic.
+    running_from: Option<PartitionIndex>,
 }
 
 impl<'a> Reader<'a> {
@@ -60,8 +68,14 @@ impl<'a> Reader<'a> {
     }
 
     fn is_owed(&self, index: PartitionIndex) -> bool {
-        let lacks_commit = self.group.offsets.get(self.name, index).is_none() && self.commits().next().is_some();
-        lacks_commit && self.is_added(index) && !self.commits().any(|(_, value)| self.settles(value, index))
+        let is_unsettled = || self.commits().next().is_some() && !self.commits().any(|(_, value)| self.settles(value, index));
+        let was_running = self.running_from.is_some_and(|first| first <= index);
+        self.group.offsets.get(self.name, index).is_none() && self.is_added(index) && (was_running || is_unsettled())
+    }
+
+    /// Whether it has a commit in each partition in which it is not owed one.
+    fn reads_all(&self) -> bool {
+        self.topic.partitions.keys().all(|index| self.group.offsets.get(self.name, *index).is_some() || self.is_owed(*index))
     }
 
     fn is_added(&self, index: PartitionIndex) -> bool {
@@ -79,11 +93,14 @@ impl<'a> Reader<'a> {
     /// In ascending order.
     fn owed(&self) -> Vec<PartitionIndex> {
         let last = PartitionIndex(self.partition_count() - 1);
-        if self.commits().any(|(_, value)| self.settles(value, last)) {
+        if self.running_from.is_none() && self.commits().any(|(_, value)| self.settles(value, last)) {
             return Vec::new();
         }
         let settled = self.commits().map(|(_, value)| value.settled_partitions).max().unwrap_or(i32::MAX);
-        (settled..=last.get()).map(PartitionIndex).filter(|index| self.is_owed(*index)).collect()
+        (settled.min(self.running_from.map_or(i32::MAX, PartitionIndex::get))..=last.get())
+            .map(PartitionIndex)
+            .filter(|index| self.is_owed(*index))
+            .collect()
     }
 
     fn partition_count(&self) -> i32 {
@@ -92,11 +109,13 @@ impl<'a> Reader<'a> {
 
     /// The owed offsets that can be stored now. A record after a pending commit would override that commit.
     fn starts(&self) -> Vec<(PartitionIndex, CommittedOffset)> {
-        let Some((_, latest)) = self.commits().max_by_key(|(_, value)| value.committed_at) else { return Vec::new() };
+        let latest = self.commits().map(|(_, value)| (value.committed_at, value.expires_at)).max();
+        let Some((committed_at, expires_at)) = latest.or_else(|| Some((self.group.offsets.last_commit()?, None))) else {
+            return Vec::new();
+        };
         let storable = self.owed().into_iter().take_while(|index| !self.group.offsets.is_pending(self.name, *index));
         // With the times of the latest commit, they expire with it, and do not make a stopped group look active.
-        let start =
-            CommittedOffset { committed_at: latest.committed_at, expires_at: latest.expires_at, topic_id: self.topic.id, ..START.clone() };
+        let start = CommittedOffset { committed_at, expires_at, topic_id: self.topic.id, ..START.clone() };
         storable.map(|index| (index, start.clone().settling(index.get() + 1))).collect()
     }
 }
@@ -116,8 +135,45 @@ impl GroupShard {
     /// `None` if the group cannot be owed anything in the topic.
     fn reader<'a>(&'a self, id: &GroupId, name: &'a TopicName) -> Option<Reader<'a>> {
         let topic = self.grown_topic(name)?;
-        let applies = self.was_joined(id) && self.options.consumer.settings.get(ADDED_PARTITIONS_FROM_START);
-        Some(Reader { group: self.groups.get(id).filter(|_| applies)?, name, topic })
+        let group = self.groups.get(id).filter(|_| self.options.consumer.settings.get(ADDED_PARTITIONS_FROM_START))?;
+        let running_from = group.added_while_running.get(name).copied().filter(|_| group.is_reading(name));
+        Some(Reader { group, name, topic, running_from }).filter(|reader| self.was_joined(id) || reader.reads_all())
+    }
+
+    /// Tells the groups that are reading a topic which partitions it has just gained.
+    pub(super) fn note_growth(&mut self) {
+        for (name, first) in self.take_growth() {
+            for group in self.groups.values_mut().filter(|group| group.is_reading(&name)) {
+                group.added_while_running.entry(name.clone()).or_insert(first);
+            }
+        }
+    }
+
+    /// As [`GroupShard::note_growth`], on a new coordinator. It can tell only the growth since each classic group's last rebalance.
+    pub(super) fn recall_growth(&mut self) {
+        self.take_growth();
+        for group in self.groups.values_mut() {
+            let Some(since) = group.stored.as_ref().and_then(|stored| stored.changed_at) else { continue };
+            for name in group.subscriptions() {
+                let partitions = self.image.topic(name.as_str()).into_iter().flat_map(|topic| topic.partitions.iter().rev());
+                if let Some((first, _)) = partitions.take_while(|(_, partition)| partition.added_at > Some(since)).last() {
+                    group.added_while_running.insert(name, *first);
+                }
+            }
+        }
+    }
+
+    /// The topics that have grown since the last call, each with its first new partition.
+    fn take_growth(&mut self) -> Vec<(TopicName, PartitionIndex)> {
+        let (known, mut grown) = (std::mem::take(&mut self.sweep.counts), Vec::new());
+        for topic in self.image.topics().filter(|topic| topic.partitions.last().is_some_and(|(_, last)| last.added_at.is_some())) {
+            self.sweep.counts.insert(topic.id, topic.partitions.size());
+            let mut unknown = topic.partitions.iter().skip(known.get(&topic.id).copied().unwrap_or(0));
+            grown.extend(
+                unknown.find(|(_, partition)| partition.added_at.is_some()).map(|(index, _)| (TopicName::from(&*topic.name), *index)),
+            );
+        }
+        grown
     }
 
     pub(super) fn is_owed_start(&self, id: &GroupId, name: &TopicName, index: PartitionIndex) -> bool {
@@ -141,7 +197,7 @@ impl GroupShard {
 
     /// The record that keeps the deleted offsets of a topic from being owed again. It repeats one remaining commit, with the same offset.
     pub(super) fn settle_deletion(&self, id: &GroupId, name: &TopicName, deleted: &BTreeSet<PartitionIndex>) -> Option<Record> {
-        let reader = Reader { group: self.groups.get(id)?, name, topic: self.grown_topic(name)? };
+        let reader = Reader { group: self.groups.get(id)?, name, topic: self.grown_topic(name)?, running_from: None };
         let still_owed = self.owed_starts(id, name).into_iter().find(|index| !deleted.contains(index));
         let settled = still_owed.map_or(reader.partition_count(), PartitionIndex::get);
         let last = PartitionIndex(settled - 1);
@@ -159,6 +215,13 @@ impl GroupShard {
 
     fn is_owed_any_start(&self, id: &GroupId, group: &Group) -> bool {
         group.offsets.topics().any(|name| !self.owed_starts(id, name).is_empty())
+    }
+
+    /// Starts the sweep before the first commit of a group that was running while a topic grew.
+    pub(super) fn sweep_if_first_commit(&mut self, now: Now, id: &GroupId) {
+        if self.groups.get(id).is_some_and(|group| group.offsets.is_empty() && !group.added_while_running.is_empty()) {
+            self.begin_sweep(now);
+        }
     }
 
     /// Starts the sweep if any group is owed an offset.
@@ -204,7 +267,8 @@ impl GroupShard {
 
     /// Returns `false` if the piece is full.
     fn store_starts_of(&self, id: &GroupId, group: &Group, piece: &mut Piece, decision: &mut Decision) -> bool {
-        for name in group.offsets.topics() {
+        let without_commit = group.added_while_running.keys().filter(|name| group.offsets.in_topic(name).next().is_none());
+        for name in group.offsets.topics().chain(without_commit) {
             for (partition, value) in self.reader(id, name).iter().flat_map(Reader::starts) {
                 if !piece.takes(id.as_str().len() + name.as_str().len()) {
                     return false;

@@ -27,6 +27,7 @@ mod delete;
 mod describe;
 mod growth;
 mod hold;
+mod idle;
 mod names;
 mod offsets;
 mod options;
@@ -64,6 +65,7 @@ pub use delete::DeleteGroupError;
 pub use describe::{
     ConsumerDescription, ConsumerMember, DescribeConsumerError, DescribedMember, Description, GroupType, ListFilter, Listed,
 };
+pub use idle::IDLE_GROUPS_MAX;
 pub use names::{GroupId, InstanceId, MemberId, TopicName};
 pub use offsets::{
     CommitError, CommitPartitionError, DeleteOffsetsError, DeletePartitionError, Expiry, FetchError, FetchPartitionError, Stability,

@@ -63,6 +63,8 @@ pub struct Expiry {
     pub group: GroupId,
     pub topic: TopicName,
     pub partitions: usize,
+    /// They expire only because there are too many idle groups.
+    pub is_excess: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -258,6 +260,22 @@ impl GroupShard {
         self.groups.get(group).is_some_and(was_joined)
     }
 
+    /// Whether the group has any offset, committed or pending.
+    pub fn has_offsets(&self, group: &GroupId) -> bool {
+        self.offsets_of(group).is_some_and(|offsets| !offsets.is_empty())
+    }
+
+    /// The partitions that the members of a group with offsets subscribe to, and in which it has none.
+    pub fn uncommitted(&self, id: &GroupId) -> Vec<(TopicName, PartitionIndex)> {
+        let Some(group) = self.groups.get(id).filter(|_| self.has_offsets(id)) else { return Vec::new() };
+        let mut found = Vec::new();
+        for name in group.subscriptions() {
+            let indexes = self.image.topic(name.as_str()).into_iter().flat_map(|topic| topic.partitions.keys());
+            found.extend(indexes.filter(|index| !group.offsets.has(&name, **index)).map(|index| (name.clone(), *index)));
+        }
+        found
+    }
+
     /// Whether members of the group may be reading the topic.
     pub fn is_reading(&self, group: &GroupId, topic: &TopicName) -> bool {
         self.groups.get(group).is_some_and(|group| group.is_reading(topic))
@@ -275,7 +293,7 @@ impl GroupShard {
         topics.flat_map(|(topic, partitions)| partitions.values().map(|committed| (topic.clone(), committed.value.topic_id))).collect()
     }
 
-    fn offsets_of(&self, group: &GroupId) -> Option<&Offsets> {
+    pub(super) fn offsets_of(&self, group: &GroupId) -> Option<&Offsets> {
         let group = self.groups.get(group)?;
         let dead = group.live.as_ref().is_some_and(|live| live.state == State::Dead);
         (!dead).then_some(&group.offsets)
@@ -297,6 +315,7 @@ impl GroupShard {
         let waiter = ask.waiter;
         let settled = self.settled_by(&ask.group, &ask.partitions);
         self.sweep_if_unsettled(now, &settled);
+        self.sweep_if_first_commit(now, &ask.group);
         let member = match self.groups.get(&ask.group).and_then(|group| group.consumer.as_ref()) {
             Some(_) if by == Committer::Transaction && !names_member(&ask) => Ok(None),
             Some(consumer) => consumer.may_commit(&ask),
@@ -312,7 +331,7 @@ impl GroupShard {
             if by == Committer::Consumer && self.is_dropping_topics() {
                 decision.records.extend(sound().filter_map(|partition| self.displaced_by(&ask.group, partition)));
             }
-            decision.records.extend(sound().map(|partition| offset_record(now, &ask.group, ask.retention, partition, &settled)));
+            decision.records.extend(sound().map(|partition| self.offset_record(now, &ask.group, ask.retention, partition, &settled)));
             Ok(results)
         });
         decision.replies.push((waiter, Reply::CommitOffsets(reply)));
@@ -328,7 +347,7 @@ impl GroupShard {
             let own = self.fetch_offset(&ask.group, (&partition.topic, partition.topic_id), partition.partition, Stability::Required);
             let result = self.may_commit_partition(partition);
             if result.is_ok() && own.is_ok_and(|own| own.map(|own| own.offset) == *expected) {
-                decision.records.push(offset_record(now, &ask.group, ask.retention, partition, &settled));
+                decision.records.push(self.offset_record(now, &ask.group, ask.retention, partition, &settled));
             }
             results.push(result);
         }
@@ -346,7 +365,7 @@ impl GroupShard {
         partitions.iter().try_for_each(|partition| self.may_commit_partition(partition))?;
         decision.records.extend(partitions.iter().filter_map(|partition| self.displaced_by(group, partition)));
         let settled = self.settled_by(group, partitions);
-        decision.records.extend(partitions.iter().map(|partition| offset_record(now, group, None, partition, &settled)));
+        decision.records.extend(partitions.iter().map(|partition| self.offset_record(now, group, None, partition, &settled)));
         Ok(())
     }
 
@@ -447,15 +466,16 @@ impl GroupShard {
     /// Looks at groups for what has expired, from where the last look stopped; what does not fit one piece is left for the next.
     pub(super) fn expire_offsets(&mut self, now: Now, decision: &mut Decision) {
         let from = self.retention_next.take().map_or(Bound::Unbounded, Bound::Included);
-        let mut piece = Piece::default();
+        let (mut piece, excess) = (Piece::default(), self.excess_idle_groups(now.wall));
         for (id, group) in self.groups.range_mut((from, Bound::Unbounded)) {
+            let retention = Some(self.options.retention).filter(|_| !self.options.keeps_offsets || excess.contains(id));
             let mut turn = Turn { now, id, options: &self.options, timers: &mut self.timers, decision };
-            if !piece.looks(1) || !expire_group(group, &mut piece, &mut turn) {
+            if !piece.looks(1) || !expire_group(group, retention, &mut piece, &mut turn) {
                 self.retention_next = Some(id.clone());
                 break;
             }
         }
-        decision.expiries = expiries_in(&decision.records);
+        decision.expiries = expiries_in(&decision.records, &excess);
         if self.retention_next.is_some() {
             self.timers.arm(&mut self.retention, now.monotonic, Timer::Retention);
         } else {
@@ -501,29 +521,41 @@ fn holds(member: &Member, asked: i32, partition: &CommitPartition) -> Result<(),
     }
 }
 
-fn offset_record(
-    now: Now,
-    group: &GroupId,
-    retention: Option<Duration>,
-    partition: &CommitPartition,
-    settled: &BTreeMap<TopicName, i32>,
-) -> Record {
-    let value = CommittedOffset {
-        offset: partition.offset,
-        leader_epoch: partition.leader_epoch,
-        metadata: partition.metadata.clone().unwrap_or_default(),
-        committed_at: now.wall,
-        expires_at: retention.map(|retention| now.wall.plus(retention)),
-        topic_id: partition.topic_id,
-        settled_partitions: 0,
-    };
-    let value = value.settling(settled.get(&partition.topic).copied().unwrap_or(0));
-    Record::Offset { group: group.clone(), topic: partition.topic.clone(), partition: partition.partition, value: Some(value) }
+impl GroupShard {
+    fn offset_record(
+        &self,
+        now: Now,
+        group: &GroupId,
+        retention: Option<Duration>,
+        partition: &CommitPartition,
+        settled: &BTreeMap<TopicName, i32>,
+    ) -> Record {
+        let value = CommittedOffset {
+            offset: partition.offset,
+            leader_epoch: partition.leader_epoch,
+            metadata: partition.metadata.clone().unwrap_or_default(),
+            committed_at: now.wall,
+            expires_at: retention.map(|retention| now.wall.plus(retention)),
+            topic_id: partition.topic_id,
+            settled_partitions: 0,
+            is_lasting: self.groups.get(group).is_some_and(|group| group.activity.is_lasting_at(now.wall)),
+        };
+        let value = value.settling(settled.get(&partition.topic).copied().unwrap_or(0));
+        Record::Offset { group: group.clone(), topic: partition.topic.clone(), partition: partition.partition, value: Some(value) }
+    }
 }
 
 impl Group {
+    /// The topics that its consumers are known to subscribe to.
+    pub(super) fn subscriptions(&self) -> BTreeSet<TopicName> {
+        match &self.consumer {
+            Some(consumer) => consumer.subscriptions(),
+            None => self.seen(|classic| classic.subscribed.clone().filter(|_| !classic.members.is_empty()).unwrap_or_default()),
+        }
+    }
+
     /// Whether members may be reading the topic.
-    fn is_reading(&self, topic: &TopicName) -> bool {
+    pub(super) fn is_reading(&self, topic: &TopicName) -> bool {
         match (&self.consumer, &self.streams) {
             (Some(consumer), _) => consumer.reads(topic),
             (None, Some(streams)) => streams.reads(topic),
@@ -551,11 +583,11 @@ impl Group {
 }
 
 /// Rule 53. A group that is Empty and has no offsets left goes with them. True: that was all of it.
-fn expire_group(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) -> bool {
+fn expire_group(group: &mut Group, retention: Option<Duration>, piece: &mut Piece, turn: &mut Turn<'_>) -> bool {
     let expired = if group.consumer.is_some() || group.streams.is_some() {
-        Some(expired_unread(group, turn))
+        Some(expired_unread(group, retention, turn))
     } else {
-        group.seen(|classic| expired(classic, &group.offsets, turn))
+        group.seen(|classic| expired(classic, &group.offsets, retention, turn))
     };
     let Some(expired) = expired else { return true };
     let nothing_left = expired.len() == group.offsets.len() && group.offsets.pending.is_empty();
@@ -572,13 +604,13 @@ fn expire_group(group: &mut Group, piece: &mut Piece, turn: &mut Turn<'_>) -> bo
 }
 
 /// Counts the tombstones of offsets, which follow each other by group and topic.
-fn expiries_in(records: &[Record]) -> Vec<Expiry> {
+fn expiries_in(records: &[Record], excess: &BTreeSet<GroupId>) -> Vec<Expiry> {
     let mut expiries: Vec<Expiry> = Vec::new();
     for record in records {
         let Record::Offset { group, topic, .. } = record else { continue };
         match expiries.last_mut().filter(|last| last.group == *group && last.topic == *topic) {
             Some(last) => last.partitions += 1,
-            None => expiries.push(Expiry { group: group.clone(), topic: topic.clone(), partitions: 1 }),
+            None => expiries.push(Expiry { group: group.clone(), topic: topic.clone(), partitions: 1, is_excess: excess.contains(group) }),
         }
     }
     expiries
@@ -586,13 +618,13 @@ fn expiries_in(records: &[Record]) -> Vec<Expiry> {
 
 /// The offsets that no member reads, and whose retention has passed since their commit. In an empty group, it must also have passed since
 /// the last member left.
-fn expired_unread(group: &Group, turn: &Turn<'_>) -> Vec<(TopicName, PartitionIndex)> {
+fn expired_unread(group: &Group, retention: Option<Duration>, turn: &Turn<'_>) -> Vec<(TopicName, PartitionIndex)> {
     let offsets = &group.offsets;
     let emptied_at = group.emptied_at();
     let is_expired = |topic: &TopicName, partition: PartitionIndex, value: &CommittedOffset| {
         let since = emptied_at.map_or(value.committed_at, |emptied_at| emptied_at.max(value.committed_at));
-        let expires = value.expires_at.unwrap_or_else(|| since.plus(turn.options.retention));
-        turn.now.wall >= expires && !offsets.is_pending(topic, partition)
+        let expires = value.expires_at.or(retention.map(|retention| since.plus(retention)));
+        expires.is_some_and(|expires| turn.now.wall >= expires) && !offsets.is_pending(topic, partition)
     };
     let mut expired = Vec::new();
     for (topic, partitions) in offsets.visible().filter(|(topic, _)| !group.is_reading(topic)) {
@@ -603,7 +635,12 @@ fn expired_unread(group: &Group, turn: &Turn<'_>) -> Vec<(TopicName, PartitionIn
 }
 
 /// Which offsets have expired; None where no offset of the group may.
-fn expired(group: &ClassicGroup, offsets: &Offsets, turn: &Turn<'_>) -> Option<Vec<(TopicName, PartitionIndex)>> {
+fn expired(
+    group: &ClassicGroup,
+    offsets: &Offsets,
+    retention: Option<Duration>,
+    turn: &Turn<'_>,
+) -> Option<Vec<(TopicName, PartitionIndex)>> {
     let since_empty = match (group.state, group.protocol_type.is_some()) {
         // Kept since the last member left; a record of before Kafka 2.1 does not say when.
         (State::Empty, true) => group.changed_at,
@@ -617,8 +654,8 @@ fn expired(group: &ClassicGroup, offsets: &Offsets, turn: &Turn<'_>) -> Option<V
         let in_use = group.state == State::Stable && group.reads(topic);
         // An offset can be newer than the group's last member, as after its topic was undeleted.
         let since = since_empty.map_or(value.committed_at, |since| since.max(value.committed_at));
-        let expires = value.expires_at.unwrap_or_else(|| since.plus(turn.options.retention));
-        !in_use && turn.now.wall >= expires && !offsets.is_pending(topic, partition)
+        let expires = value.expires_at.or(retention.map(|retention| since.plus(retention)));
+        !in_use && expires.is_some_and(|expires| turn.now.wall >= expires) && !offsets.is_pending(topic, partition)
     };
     let all = offsets.visible().flat_map(|(topic, partitions)| partitions.iter().map(move |(index, found)| (topic, *index, &found.value)));
     Some(all.filter(|(topic, index, value)| is_expired(topic, *index, value)).map(|(topic, index, _)| (topic.clone(), index)).collect())

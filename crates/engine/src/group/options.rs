@@ -26,6 +26,8 @@ pub struct Options {
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`
     pub retention: Duration,
+    /// That option is not set, so `retention` applies only to the groups beyond [`IDLE_GROUPS_MAX`](super::IDLE_GROUPS_MAX).
+    pub keeps_offsets: bool,
     /// `offsets.retention.check.interval.ms`
     pub retention_check: Duration,
     pub consumer: ConsumerOptions,
@@ -89,6 +91,7 @@ impl Default for Options {
             max_size: 2_147_483_647,
             offset_metadata_max: 4096,
             retention: Duration::from_secs(10_080 * 60),
+            keeps_offsets: false,
             retention_check: Duration::from_secs(600),
             consumer: ConsumerOptions::default(),
         }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use milena_protocol::extensions::SETTLED_PARTITIONS;
+use milena_protocol::extensions::{LASTING_GROUP, SETTLED_PARTITIONS};
 use milena_protocol::records::consumer_offsets::consumer_group_metadata_key::ConsumerGroupMetadataKey;
 use milena_protocol::records::consumer_offsets::group_metadata_key::GroupMetadataKey;
 use milena_protocol::records::consumer_offsets::group_metadata_value::{GroupMetadataValue, MemberMetadata};
@@ -74,6 +74,8 @@ pub struct CommittedOffset {
     pub topic_id: TopicId,
     /// The group was owed no offset 0 in this many partitions of the topic (`growth`). 0 if the topic has never grown, and with `expires_at`.
     pub settled_partitions: i32,
+    /// The group has committed on more than one day (`idle`).
+    pub is_lasting: bool,
 }
 
 /// A classic group as its record has it: Empty without members, Stable with.
@@ -213,7 +215,7 @@ impl CommittedOffset {
             commit_timestamp: self.committed_at.get(),
             expire_timestamp: self.expires_at.unwrap_or(Timestamp::NONE).get(),
             topic_id: Uuid(self.topic_id.0),
-            unknown_tagged_fields: settled.into_iter().collect(),
+            unknown_tagged_fields: settled.into_iter().chain(self.is_lasting.then(|| LASTING_GROUP.with(Vec::new()))).collect(),
         }
     }
 
@@ -227,6 +229,7 @@ impl CommittedOffset {
             expires_at: known(value.expire_timestamp),
             topic_id: TopicId(value.topic_id.0),
             settled_partitions: settled.map_or(0, i32::from_be_bytes),
+            is_lasting: LASTING_GROUP.find(&value.unknown_tagged_fields).is_some(),
         }
     }
 }
@@ -338,6 +341,7 @@ mod tests {
     fn offset(expires_at: Option<Timestamp>) -> Record {
         let value = CommittedOffset {
             settled_partitions: 0,
+            is_lasting: false,
             offset: Offset(7),
             leader_epoch: LeaderEpoch(if expires_at.is_some() { -1 } else { 3 }),
             metadata: "note".into(),

@@ -22,10 +22,10 @@ use super::share::{ShareGroup, ShareTimers};
 use super::streams::{self, StreamsGroup};
 use super::timers::{Armed, Timer, Timers};
 use super::turn::Turn;
-use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync};
+use super::{ConsumerHeartbeat, GroupId, Heartbeat, InstanceId, Join, Leave, MemberId, Options, Reply, Request, Sync, TopicName};
 use crate::authorizer::Subject;
 use crate::metadata::Image;
-use crate::types::{Monotonic, Now, ProducerId, Timestamp};
+use crate::types::{Monotonic, Now, PartitionIndex, ProducerId, Timestamp};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -85,6 +85,9 @@ pub(super) struct Group {
     /// The time of the latest record about the members of `consumer` or `streams`. For an empty group, that is its last member's departure:
     /// the departure also raises the group's epoch, whose record compaction keeps.
     pub(super) members_changed_at: Option<Timestamp>,
+    pub(super) activity: super::idle::Activity,
+    /// The first partition that was added to each topic while its members were reading that. It ends with the last member.
+    pub(super) added_while_running: BTreeMap<TopicName, PartitionIndex>,
 }
 
 impl Group {
@@ -164,7 +167,8 @@ impl GroupShard {
     pub fn replay(&mut self, record: Record, written: Written) {
         match record {
             Record::Offset { group, topic, partition, value } => {
-                let offsets = &mut self.groups.entry(group.clone()).or_default().offsets;
+                let Group { offsets, activity, .. } = self.groups.entry(group.clone()).or_default();
+                value.iter().for_each(|value| activity.note(value));
                 match written {
                     Written::Plainly => offsets.apply(topic, partition, value),
                     Written::InTransactionOf(producer) => {
@@ -179,11 +183,18 @@ impl GroupShard {
                 if value.is_none() {
                     held.live = None;
                 }
+                if value.as_ref().is_none_or(|stored| stored.members.is_empty()) {
+                    held.added_while_running.clear();
+                }
                 held.stored = value;
                 self.forget_if_nothing(&group);
             }
             Record::Consumer { group, fact } => {
-                ConsumerGroup::replay(&mut self.groups.entry(group.clone()).or_default().consumer, fact);
+                let held = self.groups.entry(group.clone()).or_default();
+                ConsumerGroup::replay(&mut held.consumer, fact);
+                if held.is_empty() {
+                    held.added_while_running.clear();
+                }
                 self.forget_if_nothing(&group);
             }
             Record::Share { group, fact } => {
@@ -223,6 +234,7 @@ impl GroupShard {
             self.resume(now, &id, &mut decision);
         }
         self.arm_retention(now);
+        self.recall_growth();
         self.sweep_if_owed(now);
         decision
     }
@@ -267,7 +279,10 @@ impl GroupShard {
             Request::DeleteOffsets(ask) => self.delete_offsets(ask, &mut decision),
             Request::DeleteGroup(ask) => self.delete_group(now, ask, &mut decision),
             Request::DropTopics(topics) => self.drop_topics(now, topics),
-            Request::PartitionsAdded => self.begin_sweep(now),
+            Request::PartitionsAdded => {
+                self.note_growth();
+                self.begin_sweep(now);
+            }
             Request::Share(request) => self.decide_share(now, request, &mut decision),
             Request::StreamsHeartbeat(request) => self.streams_heartbeat(now, &request, &mut decision),
         }
@@ -295,7 +310,10 @@ impl GroupShard {
             }
             let Some(timer) = self.timers.pop_due(now.monotonic) else { break };
             match timer {
-                Timer::Session(group, member) => self.with_live(now, &group, &mut decision, |live, turn| live.on_session(turn, &member)),
+                Timer::Session(group, member) => {
+                    self.with_live(now, &group, &mut decision, |live, turn| live.on_session(turn, &member));
+                    self.store_departures(&group, &mut decision);
+                }
                 Timer::PendingMember(group, member) => {
                     self.with_live(now, &group, &mut decision, |live, turn| live.on_pending_member(turn, &member));
                 }
@@ -344,6 +362,7 @@ impl GroupShard {
         let empty = group.consumer.clone();
         let empty_streams = group.streams.clone();
         let live = group.live();
+        live.rebalance_if_outdated(&mut turn, &ask, &self.image);
         live.join(&mut turn, ask, |turn| {
             if let Some(consumer) = empty {
                 consumer.take_back(turn);
@@ -432,6 +451,14 @@ impl GroupShard {
         decision.replies.push((ask.waiter, Reply::Heartbeat(result)));
     }
 
+    /// Call it after members of a classic group may have gone.
+    fn store_departures(&self, id: &GroupId, decision: &mut Decision) {
+        let Some(Group { live: Some(live), stored: Some(stored), .. }) = self.groups.get(id) else { return };
+        if decision.records.is_empty() {
+            decision.records.extend(live.without_departed(stored).map(|stored| Record::Group { group: id.clone(), value: Some(stored) }));
+        }
+    }
+
     fn leave(&mut self, now: Now, ask: Leave, decision: &mut Decision) {
         let mut result = Ok(ask.members.iter().map(Left::unknown).collect());
         if ask.group.as_str().is_empty() {
@@ -441,6 +468,7 @@ impl GroupShard {
             result = Ok(left);
         } else {
             self.with_group(now, &ask.group, decision, |live, turn| result = live.leave(turn, ask.members));
+            self.store_departures(&ask.group, decision);
         }
         decision.replies.push((ask.waiter, Reply::Leave(result)));
     }

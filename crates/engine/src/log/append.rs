@@ -132,6 +132,7 @@ impl Log {
         let base_offset = self.next;
         let placed = BatchHeader { base_offset: base_offset.get(), partition_leader_epoch: epoch.get(), ..*header };
         let appended = self.place(now, &placed)?;
+        self.note_arrival(now.wall, Timestamp(header.max_timestamp));
         set_base_offset(batch, base_offset.get());
         set_leader_epoch(batch, epoch.get());
         Ok(appended)
@@ -277,10 +278,14 @@ impl Log {
             return last_offset - active.base > i64::from(i32::MAX);
         }
         let full = active.size.checked_add(size).is_none_or(|size| size > self.options.segment_bytes);
-        let age = match active.first_timestamp {
-            Some(first) if timestamp >= Timestamp(0) => timestamp.get().saturating_sub(first.get()),
-            Some(_) | None => now.wall.get().saturating_sub(active.created.get()),
-        };
+        let open_for = now.wall.get().saturating_sub(active.created.get());
+        let age =
+            match active.first_timestamp.filter(|_| timestamp >= Timestamp(0)).map(|first| timestamp.get().saturating_sub(first.get())) {
+                // Each late record postpones the retention of the whole segment, so that must end even if the timestamps stand still.
+                Some(span) if active.arrived.is_some() => span.max(open_for),
+                Some(span) => span,
+                None => open_for,
+            };
         let old = age > self.options.segment_age_ms().saturating_sub(self.options.segment_jitter_ms);
         let index_full =
             active.index_entries >= self.options.index_bytes / 8 || active.time_entries.saturating_add(1) >= self.options.index_bytes / 12;

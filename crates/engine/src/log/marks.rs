@@ -13,6 +13,7 @@
 //! milena-synced-ends, appended without fsync:    topic id 16, partition 4, synced end 8, CRC-32C of those 4
 //! milena-copied-compaction (`own_file`):         per partition that has one, the end of the range that was copied compacted 8
 //! milena-page-cache-logs (`own_file`):           the partitions with `LogMarks::is_page_cache`, without further fields
+//! milena-arrivals (`own_file`):                  per partition that has any, its arrivals 4, each: the segment's base 8, the time 8
 //! ```
 
 #![cfg_attr(not(test), deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -20,6 +21,7 @@
 use milena_protocol::hash::crc32c;
 use milena_protocol::wire::Cursor;
 
+use super::arrivals::Arrival;
 use super::own_file::{self, ByPartition, OwnFileError};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, Timestamp, TopicId};
 
@@ -32,6 +34,9 @@ pub const COPIED_COMPACTION: &str = "milena-copied-compaction";
 
 /// Holds [`LogMarks::is_page_cache`], apart from [`LOG_MARKS`] for the same reason.
 pub const PAGE_CACHE_LOGS: &str = "milena-page-cache-logs";
+/// Holds [`LogMarks::arrivals`]. It is written before [`LOG_MARKS`], so it covers the records below [`LogMarks::committed`].
+pub const ARRIVALS: &str = "milena-arrivals";
+const ARRIVALS_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-a", version: 1 };
 const PAGE_CACHE_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-u", version: 1 };
 const COPIES_FILE: own_file::Kind = own_file::Kind { magic: *b"milena-k", version: 1 };
 const FILE: own_file::Kind = own_file::Kind { magic: *b"milena-m", version: 1 };
@@ -74,6 +79,8 @@ pub struct LogMarks {
     pub copied_compacted_to: Offset,
     /// The log has acknowledged records without an fsync, whatever the topic's `durability` is at the next start.
     pub is_page_cache: bool,
+    /// In the order of their segments.
+    pub arrivals: Vec<Arrival>,
 }
 
 /// A segment that recovery must scan, because it is known to be damaged or has just been repaired.
@@ -156,6 +163,7 @@ impl LogMarks {
             is_tier_unchecked: bits < 0,
             copied_compacted_to: Offset::ZERO,
             is_page_cache: false,
+            arrivals: Vec::new(),
         })
     }
 
@@ -202,6 +210,29 @@ pub fn page_cache_logs(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
 /// Parses [`PAGE_CACHE_LOGS`].
 pub fn parse_page_cache_logs(bytes: &[u8]) -> Result<ByPartition<()>, OwnFileError> {
     PAGE_CACHE_FILE.parse(bytes, |fields| fields.check().ok())
+}
+
+/// The contents of [`ARRIVALS`]. `None` if no partition needs the file.
+pub fn arrivals(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
+    let late = marks.iter().filter(|(_, marks)| !marks.arrivals.is_empty());
+    let late: ByPartition<&[Arrival]> = late.map(|(key, marks)| (*key, marks.arrivals.as_slice())).collect();
+    let put = |arrivals: &&[Arrival], bytes: &mut Vec<u8>| {
+        bytes.extend(u32::try_from(arrivals.len()).unwrap_or(u32::MAX).to_be_bytes());
+        bytes.extend(arrivals.iter().flat_map(|arrival| [arrival.segment.get(), arrival.time.get()]).flat_map(i64::to_be_bytes));
+    };
+    (!late.is_empty()).then(|| ARRIVALS_FILE.to_bytes(&late, put))
+}
+
+/// Parses [`ARRIVALS`].
+pub fn parse_arrivals(bytes: &[u8]) -> Result<ByPartition<Vec<Arrival>>, OwnFileError> {
+    ARRIVALS_FILE.parse(bytes, |fields| {
+        let mut arrivals = Vec::new();
+        for _ in 0..fields.u32() {
+            arrivals.push(Arrival { segment: Offset(fields.i64()), time: Timestamp(fields.i64()) });
+            fields.check().ok()?;
+        }
+        fields.check().ok().map(|()| arrivals)
+    })
 }
 
 /// One record of [`SYNCED_ENDS`].

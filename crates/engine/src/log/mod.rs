@@ -20,7 +20,7 @@
 //! - L8: after a failure nothing is taken or given until the log is loaded anew.
 //! - L9: above the synced mark, recovery keeps everything up to the first invalid byte and nothing after it. Below it, damage becomes a hole.
 //!
-//! Reading order: this file, `segment`, `append`, `read`, `time_index`, `index`, `producers`, `transactions`, `aborted`, `epochs`, `retain`,
+//! Reading order: this file, `segment`, `append`, `read`, `time_index`, `index`, `producers`, `transactions`, `aborted`, `epochs`, `retain`, `arrivals`,
 //! `compact`, `recover`, `resume`, `closed`, `relocate`, `checkpoint`, `own_file`, `options`; for damage,
 //! `scan`, `marks`, `manifest`, `hole`, `verified`, `age`, `audit` and `lost_markers`.
 
@@ -28,6 +28,7 @@ mod aborted;
 pub mod age;
 pub mod agreement;
 pub mod append;
+pub mod arrivals;
 pub mod audit;
 pub mod checkpoint;
 pub mod closed;

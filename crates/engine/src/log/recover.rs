@@ -716,7 +716,7 @@ impl Recovery {
             self.steps.push_back(Step::Write { file: FileKind::Snapshot.name(base), bytes: self.producers.to_snapshot(), sync: false });
         }
         if let Some(point) = self.resume.as_ref().filter(|point| point.segment.base == found.segment.base) {
-            self.scan.segment = Segment { created: found.segment.created, ..point.segment.clone() };
+            self.scan.segment = Segment { created: found.segment.created, arrived: None, ..point.segment.clone() };
             self.scan.next = point.offset;
             self.scan.resumed = Some(Arc::clone(point));
         }

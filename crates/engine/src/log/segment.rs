@@ -75,6 +75,8 @@ pub struct Segment {
     pub largest: Option<TimeOffset>,
     /// When it was made or, not knowing that, opened. For segments without timestamps.
     pub created: Timestamp,
+    /// When it last received a record that was not on time (`arrivals`).
+    pub arrived: Option<Timestamp>,
     /// Bytes since the last index entry.
     pub unindexed: u32,
     /// Entries in `.index`.
@@ -94,6 +96,7 @@ impl Segment {
             first_timestamp: None,
             largest: None,
             created,
+            arrived: None,
             unindexed: 0,
             index_entries: 0,
             time_entries: 0,
@@ -103,7 +106,10 @@ impl Segment {
 
     /// The time from which retention counts (rule 21).
     pub fn age_from(&self) -> Timestamp {
-        self.largest.map_or(self.created, |largest| largest.timestamp)
+        match (self.largest, self.arrived) {
+            (Some(largest), arrived) => largest.timestamp.max(arrived.unwrap_or(Timestamp::NONE)),
+            (None, arrived) => arrived.unwrap_or(self.created),
+        }
     }
 
     /// Bytes of `.index` once all entries are in it.

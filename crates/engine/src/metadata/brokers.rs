@@ -12,7 +12,7 @@ use crate::metadata::partitions::Restart;
 use crate::metadata::record::{BrokerFeature, BrokerRegistration, DirectoryId, Endpoint};
 use crate::metadata::sessions::Contact;
 use crate::metadata::{Broker, Metadata, Record, Reply, features};
-use crate::types::{BrokerId, Monotonic};
+use crate::types::{BrokerId, Now};
 
 /// A broker's start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,8 +50,8 @@ pub enum RegisterBrokerError {
 }
 
 impl Metadata {
-    pub(super) fn register_broker(&mut self, now: Monotonic, ask: RegisterBroker) -> (Vec<Record>, Reply) {
-        let id = ask.id;
+    pub(super) fn register_broker(&mut self, now: Now, ask: RegisterBroker) -> (Vec<Record>, Reply) {
+        let (id, wall, now) = (ask.id, now.wall, now.monotonic);
         let before = self.image.broker(id).cloned();
         if let Err(error) = self.check_registration(&ask, before.as_deref()) {
             return (vec![], Reply::RegisterBroker(Err(error)));
@@ -78,8 +78,6 @@ impl Metadata {
 
         let mut draft = self.draft();
         features::of_a_new_cluster(&self.image).into_iter().for_each(|record| draft.push(record));
-        self.min_insync_replicas_of_the_cluster(&draft.image).into_iter().for_each(|record| draft.push(record));
-        self.min_insync_replicas_after_growth(&draft.image, id).into_iter().for_each(|record| draft.push(record));
         draft.fence(&ended);
         draft.push(Record::RegisterBroker(BrokerRegistration {
             id,
@@ -92,7 +90,9 @@ impl Metadata {
             in_controlled_shutdown: false,
             directories: ask.directories,
         }));
+        self.min_isr_records(&draft.image).into_iter().for_each(|record| draft.push(record));
         draft.reconcile(affected, Some((id, restart)));
+        self.grow_topics(wall, id, &mut draft);
         (draft.records, Reply::RegisterBroker(Ok(Registered { epoch })))
     }
 
@@ -180,7 +180,7 @@ impl Metadata {
 pub(super) mod tests {
     use super::*;
     use crate::metadata::{Decision, Image, Options, Request, SecurityProtocol};
-    use crate::types::{LeaderEpoch, Now, Offset, PartitionIndex, Waiter};
+    use crate::types::{LeaderEpoch, Offset, PartitionIndex, Waiter};
 
     /// A start of broker `id`, in its `life`-th life, after an unclean stop.
     pub(in crate::metadata) fn start(id: i32, life: u8) -> RegisterBroker {

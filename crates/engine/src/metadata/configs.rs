@@ -120,7 +120,7 @@ pub enum AlterConfigsError {
     UnknownBroker { id: BrokerId },
     #[error(transparent)]
     Broker(#[from] DynamicConfigError),
-    #[error("{resource}: eligible leader replicas are in use, so min.insync.replicas is set for the whole cluster, and stays set")]
+    #[error("{resource}: eligible leader replicas are in use, so min.insync.replicas is set for the whole cluster or for a topic")]
     MinInsyncReplicas { resource: ConfigResource },
     #[error("settings are made for one group; name it")]
     NoGroup,
@@ -212,7 +212,7 @@ impl Metadata {
         match resource.kind {
             ConfigKind::Topic if resource.name.is_empty() => return Err(AlterConfigsError::NoTopic),
             ConfigKind::Topic => self.check_topic(&resource.name, &held, settings)?,
-            ConfigKind::Broker => self.check_broker(resource, old, &held)?,
+            ConfigKind::Broker => self.check_broker(resource, &held)?,
             ConfigKind::Group if resource.name.is_empty() => return Err(AlterConfigsError::NoGroup),
             ConfigKind::Group => group_config::check(&held, settings)?,
             ConfigKind::ClientMetrics if resource.name.is_empty() => return Err(AlterConfigsError::NoSubscription),
@@ -226,6 +226,9 @@ impl Metadata {
         }
         if resource.kind == ConfigKind::Group {
             records.extend(self.open_group_gate(&self.image, old, &new)?);
+        }
+        if *resource == ConfigResource::cluster() {
+            records.extend(self.change_min_isr(change, &mut new)?);
         }
         records.extend(difference(resource, old, &new));
         Ok(records)
@@ -251,7 +254,7 @@ impl Metadata {
     }
 
     /// Options that depend on each other are checked against this node's file. A remote broker does that for its own before it forwards them.
-    fn check_broker(&self, resource: &ConfigResource, old: &Texts, new: &Texts) -> Result<(), AlterConfigsError> {
+    fn check_broker(&self, resource: &ConfigResource, new: &Texts) -> Result<(), AlterConfigsError> {
         let (whose, id) = match resource.name.as_str() {
             "" => (Whose::AllBrokers, None),
             name => match name.parse::<i32>() {
@@ -259,13 +262,8 @@ impl Metadata {
                 Ok(_) | Err(_) => return Err(AlterConfigsError::BrokerName { name: name.to_owned() }),
             },
         };
-        let min_isr = broker::MIN_INSYNC_REPLICAS.row.name;
-        if self.image.feature_level(ELR) > 0 {
-            let set_for_one = id.is_some() && new.contains_key(min_isr);
-            let unset_for_all = id.is_none() && old.contains_key(min_isr) && !new.contains_key(min_isr);
-            if set_for_one || unset_for_all {
-                return Err(AlterConfigsError::MinInsyncReplicas { resource: resource.clone() });
-            }
+        if self.image.feature_level(ELR) > 0 && id.is_some() && new.contains_key(broker::MIN_INSYNC_REPLICAS.row.name) {
+            return Err(AlterConfigsError::MinInsyncReplicas { resource: resource.clone() });
         }
         if id.is_some_and(|id| self.sessions.is_remote(id)) {
             dynamic::check_each(new, whose)?;
@@ -276,44 +274,6 @@ impl Metadata {
             Some(id) => Err(AlterConfigsError::UnknownBroker { id }),
             None => Ok(()),
         }
-    }
-
-    /// What eligible leader replicas need once they are in use: which replicas are eligible follows from the least number in sync, so it is
-    /// one number, stored for the whole cluster, and no broker's own (KIP-966).
-    ///
-    /// `image`: with the level that is about to be in force.
-    pub(super) fn min_insync_replicas_of_the_cluster(&self, image: &Image) -> Vec<Record> {
-        if image.feature_level(ELR) == 0 {
-            return vec![];
-        }
-        let row = broker::MIN_INSYNC_REPLICAS.row;
-        let fact = |resource, value| Record::Config { resource, name: row.name.to_owned(), value };
-        let is_set = |resource: &ConfigResource| image.configs(resource).is_some_and(|set| set.contains_key(row.name));
-        let cluster = ConfigResource::cluster();
-        let mut records = vec![];
-        if !is_set(&cluster) {
-            records.push(fact(cluster, Some(self.options.settings.get(broker::MIN_INSYNC_REPLICAS).to_string())));
-        }
-        let of_one = image
-            .all_configs()
-            .map(|(resource, _)| resource)
-            .filter(|resource| resource.kind == ConfigKind::Broker && !resource.name.is_empty());
-        records.extend(of_one.filter(|resource| is_set(resource)).map(|resource| fact(resource.clone(), None)));
-        records
-    }
-
-    /// A single node stores `min.insync.replicas=1`, which would override the files of the cluster that it grows into. So when
-    /// `newcomer` is the second broker, the controller's own value replaces that 1.
-    pub(super) fn min_insync_replicas_after_growth(&self, image: &Image, newcomer: BrokerId) -> Option<Record> {
-        let (name, resource) = (broker::MIN_INSYNC_REPLICAS.row.name, ConfigResource::cluster());
-        let configured = self.options.settings.get(broker::MIN_INSYNC_REPLICAS);
-        let is_second = image.broker(newcomer).is_none() && image.brokers().count() == 1;
-        let is_one = image.configs(&resource).and_then(|stored| stored.get(name)).is_some_and(|value| value == "1");
-        (is_second && is_one && configured > 1).then(|| Record::Config {
-            resource,
-            name: name.to_owned(),
-            value: Some(configured.to_string()),
-        })
     }
 
     /// Whether none of the broker's log directories takes new partitions.
@@ -559,10 +519,7 @@ mod tests {
     #[test]
     fn with_eligible_replicas_the_least_number_is_the_clusters() {
         let mut metadata = orders();
-        let (key, cluster) = ("min.insync.replicas", ConfigResource::cluster());
-        assert_eq!(alter(&mut metadata, cluster.clone(), vec![set(key, "2")]), Ok(1));
-        let gone = alter(&mut metadata, cluster.clone(), vec![(key.to_owned(), Operation::Delete)]);
-        assert_eq!(gone, Err(AlterConfigsError::MinInsyncReplicas { resource: cluster }));
+        let key = "min.insync.replicas";
         let one = ConfigResource::broker(BrokerId(1));
         assert_eq!(alter(&mut metadata, one.clone(), vec![set(key, "1")]), Err(AlterConfigsError::MinInsyncReplicas { resource: one }));
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::topics::MAX_PARTITIONS;
 use crate::metadata::{ConfigSetting, CreateTopic, Metadata, Record, Reply, is_internal};
-use crate::types::TopicId;
+use crate::types::{Timestamp, TopicId};
 
 /// Creates a topic that accepts dead letters, with the default partition count and replication factor. An existing one is left as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,7 +15,7 @@ pub struct CreateDeadLetterTopic {
 }
 
 impl Metadata {
-    pub(super) fn create_dead_letter_topic(&self, ask: CreateDeadLetterTopic) -> (Vec<Record>, Reply) {
+    pub(super) fn create_dead_letter_topic(&self, now: Timestamp, ask: CreateDeadLetterTopic) -> (Vec<Record>, Reply) {
         if self.image.topic(&ask.name).is_some() || is_internal(&ask.name) {
             return (Vec::new(), Reply::CreateDeadLetterTopic(Ok(())));
         }
@@ -28,9 +28,11 @@ impl Metadata {
             configs: vec![ConfigSetting { name: DEAD_LETTER_GROUP_ENABLE.row.name.to_owned(), value: Some("true".to_owned()) }],
         };
         let settings = self.cluster_settings();
-        let topic = Self::with_default_durability(topic, &settings);
+        let topic = self.with_default_durability(topic, &settings);
         match self.create_topic(&self.image, &topic, &settings, u64::from(ask.topic_id[0]), MAX_PARTITIONS) {
-            Ok((_, records)) => (records, Reply::CreateDeadLetterTopic(Ok(()))),
+            Ok((_, records)) => {
+                (records.into_iter().chain(self.start_of_growth(now, &topic)).collect(), Reply::CreateDeadLetterTopic(Ok(())))
+            }
             Err(error) => (Vec::new(), Reply::CreateDeadLetterTopic(Err(error.to_string()))),
         }
     }

@@ -125,7 +125,7 @@ impl Metadata {
         records.iter().for_each(|record| after.apply(record));
         // Only now: what a feature needs may come with the same request.
         ask.updates.iter().try_for_each(|update| check_needs(&after, update))?;
-        records.extend(self.min_insync_replicas_of_the_cluster(&after));
+        records.extend(self.min_isr_records(&after));
         Ok(records)
     }
 }
@@ -230,9 +230,6 @@ mod tests {
         use crate::metadata::brokers::tests::{step, with_brokers};
         use crate::metadata::{ConfigResource, Request};
         let mut metadata = with_brokers(&[1]);
-        let stored = |metadata: &Metadata| metadata.image().configs(&ConfigResource::cluster()).map(|set| set.as_ref().clone());
-        let one = [("min.insync.replicas".to_owned(), "1".to_owned())].into();
-        assert_eq!(stored(&metadata), Some(one), "a new cluster has them in use");
         let update = |level, direction| {
             let updates = vec![FeatureUpdate { name: ELR.to_owned(), level, direction }];
             Request::UpdateFeatures(UpdateFeatures { updates, validate_only: false, controller: BrokerId(1), kraft_level: 0 })
@@ -242,7 +239,7 @@ mod tests {
             metadata.replay(&Record::Config { resource, name: "min.insync.replicas".to_owned(), value });
         }
         let facts = step(&mut metadata, update(1, FeatureDirection::Upgrade)).records;
-        assert_eq!(facts.len(), 3, "the level, the cluster's number, and the broker's is gone: {facts:?}");
+        assert_eq!(facts.len(), 2, "the level, and the broker's number is gone: {facts:?}");
         assert_eq!(metadata.image().configs(&ConfigResource::broker(BrokerId(1))).map(|set| set.len()).unwrap_or(0), 0);
         assert_eq!(step(&mut metadata, update(1, FeatureDirection::Upgrade)).records, []);
     }

@@ -15,7 +15,7 @@ use milena_config::{tiering, topic};
 
 use crate::metadata::features::{SUPPORTED, range_without};
 use crate::metadata::links::LINK_FEATURE;
-use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, protection};
+use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, min_isr, protection};
 use crate::tier::TIER_FEATURE;
 use crate::types::BrokerId;
 
@@ -47,10 +47,25 @@ const WORK_QUEUES: Gate = established("milena.queue.version", 1, "work queues");
 pub(super) const MAJORITY: Gate = established("milena.majority.version", 1, "durability=majority");
 pub(super) const SUBNETS: Gate = established(SUBNET_FEATURE, 1, "subnets in ACLs");
 const VALIDATION: Gate = established("milena.validation.version", 1, "schema validation");
+pub(super) const DEFAULT_MIN_ISR: Gate =
+    Gate { feature: "milena.min.isr.version", level: 1, title: "the default of min.insync.replicas", first_use: Some(min_isr::may_unset) };
 
 /// Every gated feature.
-pub const GATES: &[Gate] =
-    &[LINKS, LINK_EXCLUSIONS, TIERING, OWNER_EPOCHS, VALIDATION, PROTECTION, UNDELETE, AUDIT, LINK_REPORTS, WORK_QUEUES, SUBNETS, MAJORITY];
+pub const GATES: &[Gate] = &[
+    LINKS,
+    LINK_EXCLUSIONS,
+    TIERING,
+    OWNER_EPOCHS,
+    VALIDATION,
+    PROTECTION,
+    UNDELETE,
+    AUDIT,
+    LINK_REPORTS,
+    WORK_QUEUES,
+    SUBNETS,
+    MAJORITY,
+    DEFAULT_MIN_ISR,
+];
 
 /// The features of the voters, as the active controller has just read them. `None` for a voter that did not respond.
 pub type VoterFeatures = BTreeMap<BrokerId, Option<Vec<BrokerFeature>>>;
@@ -73,6 +88,11 @@ impl Gate {
     /// Whether a node that advertises `features` has this one. An empty list is not checked, as at registration.
     pub fn is_among(&self, features: &[BrokerFeature]) -> bool {
         range_without(features, self.feature, self.level).is_none()
+    }
+
+    /// The record that finalizes its level.
+    pub(super) fn record(&self) -> Record {
+        Record::FeatureLevel { name: self.feature.to_owned(), level: self.level }
     }
 
     fn check_nodes(&self, image: &Image, voters: &VoterFeatures) -> Result<(), GateError> {
@@ -138,7 +158,7 @@ impl Image {
     /// The record that finalizes the level of a feature which the previous release has, if that is due.
     pub(super) fn level_record(&self, gate: Gate) -> Option<Record> {
         assert!(gate.first_use.is_none(), "a new feature needs the checks of `Metadata::open_gate`");
-        (!self.uses(gate)).then(|| Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level })
+        (!self.uses(gate)).then(|| gate.record())
     }
 }
 
@@ -149,14 +169,14 @@ impl Metadata {
     }
 
     /// Checks that every node has the feature, and returns the record that finalizes its level if that is due.
-    fn open_gate(&self, image: &Image, gate: Gate) -> Result<Option<Record>, GateError> {
+    pub(super) fn open_gate(&self, image: &Image, gate: Gate) -> Result<Option<Record>, GateError> {
         if image.uses(gate) {
             return Ok(None);
         }
         if gate.first_use.is_some() {
             gate.check_nodes(image, &self.voters)?;
         }
-        Ok(Some(Record::FeatureLevel { name: gate.feature.to_owned(), level: gate.level }))
+        Ok(Some(gate.record()))
     }
 
     /// Opens the gate that a group needs with the options `new` and did not need with `old`.
@@ -234,7 +254,15 @@ mod tests {
             }),
             "durability=majority" => {
                 let configs = vec![ConfigSetting { name: "durability".to_owned(), value: Some("majority".to_owned()) }];
-                create(vec![CreateTopic { configs, ..topic("m", TopicId([9; 16])) }])
+                for id in [3, 4] {
+                    step(&mut metadata, Request::RegisterBroker(start(id, 1)));
+                }
+                create(vec![CreateTopic { configs, replication_factor: 3, ..topic("m", TopicId([9; 16])) }])
+            }
+            "the default of min.insync.replicas" => {
+                let (resource, name) = (ConfigResource::cluster(), "min.insync.replicas".to_owned());
+                metadata.replay(&Record::Config { resource: resource.clone(), name, value: Some("1".to_owned()) });
+                Request::AlterConfigs(AlterConfigs { resources: vec![(resource, ConfigChange::Replace(vec![]))], validate_only: false })
             }
             other => panic!("add the first use of {other}"),
         };

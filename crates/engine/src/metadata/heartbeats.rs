@@ -72,7 +72,8 @@ impl Metadata {
         };
         let should_shut_down = ask.wanted == WantedState::ShutDown || broker.in_controlled_shutdown;
         let is_caught_up = self.sessions.is_caught_up(broker.id, ask.metadata_offset);
-        let is_fenced = should_shut_down || ask.wanted == WantedState::Fenced || (broker.fenced && !is_caught_up);
+        let is_stalled = self.stalls.on_heartbeat(now, &self.image, broker.id, ask.metadata_offset) >= self.session_timeout();
+        let is_fenced = should_shut_down || ask.wanted == WantedState::Fenced || is_stalled || (broker.fenced && !is_caught_up);
         if should_shut_down {
             self.sessions.remove(broker.id);
         } else {

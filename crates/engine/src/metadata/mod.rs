@@ -29,6 +29,7 @@ mod brokers;
 mod configs;
 mod cuts;
 mod dead_letters;
+mod default_factor;
 mod directories;
 mod elections;
 mod features;
@@ -45,6 +46,7 @@ mod majority;
 #[cfg(test)]
 mod majority_tests;
 mod migration;
+mod min_isr;
 mod more_partitions;
 mod partitions;
 mod placement;
@@ -60,6 +62,7 @@ mod restore;
 mod scram;
 mod sessions;
 mod snapshot;
+mod stalls;
 mod store_role;
 mod suspicions;
 mod tiering;
@@ -102,6 +105,7 @@ pub use image::{Broker, Delta, Image, Partition, Topic};
 pub use impairments::{ImpairedReplica, Impairment};
 pub use isr::{AlterPartitionError, AlterPartitions, AlteredPartition, IsrChange};
 pub use labels::{FormerName, held_offsets_name, is_held_name, second_directory_name};
+pub use min_isr::MinIsr;
 pub use more_partitions::{CreatePartitions, GrowTopic, GrowTopicError, GrowTopicResult};
 pub use placement::PlacementError;
 pub use producer_ids::{AllocateProducerIdsError, BLOCK_SIZE, ProducerIdBlock};
@@ -238,8 +242,8 @@ pub struct Decision {
 pub struct Options {
     /// `num.partitions`: for topics created without a count.
     pub num_partitions: i32,
-    /// `default.replication.factor`: for topics created without one.
-    pub default_replication_factor: i16,
+    /// `default.replication.factor`: for topics created without one. `None` if it is not set.
+    pub default_replication_factor: Option<i16>,
     /// `delete.topic.enable`.
     pub delete_topic_enable: bool,
     /// The broker's own settings, to which those of topics fall back.
@@ -248,7 +252,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { num_partitions: 1, default_replication_factor: 1, delete_topic_enable: true, settings: Arc::default() }
+        Self { num_partitions: 1, default_replication_factor: Some(1), delete_topic_enable: true, settings: Arc::default() }
     }
 }
 
@@ -259,6 +263,7 @@ pub struct Metadata {
     hosted: hosted::Hosted,
     options: Options,
     sessions: sessions::Sessions,
+    stalls: stalls::Stalls,
     positions: recovery::Positions,
     impairments: impairments::Impairments,
     suspicions: suspicions::Suspicions,
@@ -282,6 +287,7 @@ impl Metadata {
             image,
             options,
             sessions: Default::default(),
+            stalls: Default::default(),
             positions: Default::default(),
             impairments: Default::default(),
             suspicions: Default::default(),
@@ -308,13 +314,13 @@ impl Metadata {
     /// Returns records, and changes only soft state. One arm per request, one function per arm.
     pub fn decide(&mut self, now: Now, waiter: Waiter, request: Request) -> Decision {
         let (records, reply) = match request {
-            Request::RegisterBroker(ask) => self.register_broker(now.monotonic, ask),
-            Request::CreateTopics(ask) => self.create_topics(&ask),
+            Request::RegisterBroker(ask) => self.register_broker(now, ask),
+            Request::CreateTopics(ask) => self.create_topics(now.wall, &ask),
             Request::DeleteTopics(ask) => {
                 self.schedule.held_sweep = Some(now.monotonic);
                 self.delete_topics(now.wall, &ask)
             }
-            Request::CreateDeadLetterTopic(ask) => self.create_dead_letter_topic(ask),
+            Request::CreateDeadLetterTopic(ask) => self.create_dead_letter_topic(now.wall, ask),
             Request::Held(change) => self.change_held(now.wall, &change),
             Request::Audit(request) => self.change_outbox(now, request),
             Request::CreatePartitions(ask) => self.create_partitions(now.wall, &ask),

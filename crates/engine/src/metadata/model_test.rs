@@ -138,7 +138,7 @@ impl World {
                     let _ = self.fixture.set_isr(&isr);
                 }
             }
-            _ if isr.len() >= self.fixture.metadata.image().min_insync_replicas("t", &partition, &Options::default().settings) => {
+            _ if isr.len() >= self.fixture.metadata.image().min_isr("t", &Options::default().settings).effective(&partition) => {
                 let shared = |member: &i32| log.iter().zip(&self.nodes[member].log).take_while(|(ours, theirs)| ours == theirs).count();
                 let high_watermark = isr.iter().map(shared).min().unwrap_or(0);
                 if high_watermark > self.committed.len() {

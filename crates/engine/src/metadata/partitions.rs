@@ -24,7 +24,7 @@ use crate::metadata::hosted::Affected;
 use crate::metadata::impairments::Impairment;
 use crate::metadata::recovery::Reports;
 use crate::metadata::topics::directory;
-use crate::metadata::{ConfigResource, Image, Metadata, Partition, PartitionChange, Record, RecoveryState, Topic};
+use crate::metadata::{ConfigResource, Image, Metadata, MinIsr, Partition, PartitionChange, Record, RecoveryState, Topic};
 use crate::planted::Planted;
 use crate::types::{BrokerId, PartitionIndex, TopicId};
 
@@ -35,18 +35,6 @@ thread_local! {
 }
 
 impl Image {
-    /// The ISR size below which the leader of `partition` must not advance the high watermark: `min.insync.replicas`, at most the number
-    /// of [established replicas](Partition::established_replicas) (rule 98). `settings` are the node's static options.
-    pub fn min_insync_replicas(&self, topic: &str, partition: &Partition, settings: &Settings) -> usize {
-        self.configured_min_isr(topic, settings).min(partition.established_replicas())
-    }
-
-    /// The topic's `min.insync.replicas`, before it is limited to the replicas of a partition.
-    pub fn configured_min_isr(&self, topic: &str, settings: &Settings) -> usize {
-        let configured = self.topic_setting(topic, topic::MIN_INSYNC_REPLICAS, broker::MIN_INSYNC_REPLICAS, settings);
-        usize::try_from(configured).unwrap_or(1).max(1)
-    }
-
     /// The topic's override, else the cluster-wide default, else the static option.
     fn topic_setting<T: Typed>(&self, topic: &str, of_topic: Key<T>, of_broker: Key<T>, settings: &Settings) -> T {
         let stored = |resource, key: &Key<T>| T::from_value(key.row.parse(self.configs(&resource)?.get(key.row.name)?).ok()?);
@@ -106,10 +94,10 @@ pub(super) enum Election {
 pub(super) struct TopicRules<'a> {
     image: &'a Image,
     topic_id: TopicId,
-    min_isr: usize,
+    min_isr: MinIsr,
     tracks_elr: bool,
     allows_unclean: bool,
-    commits_by_majority: bool,
+    may_commit_by_majority: bool,
     reports: Reports<'a>,
 }
 
@@ -120,10 +108,10 @@ impl<'a> TopicRules<'a> {
         Self {
             image,
             topic_id: topic.id,
-            min_isr: image.configured_min_isr(&topic.name, settings),
+            min_isr: image.min_isr(&topic.name, settings),
             tracks_elr: image.feature_level(ELR) > 0,
             allows_unclean: image.topic_setting(&topic.name, of_topic, of_broker, settings),
-            commits_by_majority: image.commits_by_majority(&topic.name, settings),
+            may_commit_by_majority: image.may_commit_by_majority(&topic.name),
             reports,
         }
     }
@@ -222,7 +210,7 @@ impl ChangeBuilder<'_> {
         }
         let target: Vec<BrokerId> = next.replicas.iter().copied().filter(|id| !next.removing.contains(id)).collect();
         let lowers_factor = next.removing.len() > next.adding.len();
-        let needed = if lowers_factor { target.len() } else { self.rules.min_isr.min(target.len()) };
+        let needed = if lowers_factor { target.len() } else { self.rules.min_isr.for_replicas(target.len()).min(target.len()) };
         let is_damaged = |id: &BrokerId| self.rules.reports.impairments.has(*id, (self.rules.topic_id, self.index), Impairment::Damaged);
         if target.iter().filter(|id| next.isr.contains(id)).count() >= needed.max(1) && !target.iter().any(is_damaged) {
             self.set_replicas(target);
@@ -234,7 +222,7 @@ impl ChangeBuilder<'_> {
     ///
     /// Returns the replicas that must not be elected while the best connected one can be.
     fn avoid_cuts(&mut self) -> Vec<BrokerId> {
-        let (image, cuts, min_isr, next) = (self.rules.image, self.rules.reports.cuts(), self.rules.min_isr, &mut self.next);
+        let (image, cuts, min_isr, next) = (self.rules.image, self.rules.reports.cuts(), self.rules.min_isr.of(&self.next), &mut self.next);
         if !cuts.separates_any(image, &next.replicas) {
             return Vec::new();
         }
@@ -314,8 +302,8 @@ impl ChangeBuilder<'_> {
 
     fn trim_eligible(&mut self) {
         let next = &mut self.next;
-        let min_isr = if self.rules.tracks_elr { self.rules.min_isr.min(next.replicas.len()) } else { 1 };
-        let awaits_leader = self.rules.commits_by_majority && !self.is_from_leader;
+        let min_isr = if self.rules.tracks_elr { self.rules.min_isr.of(next).min(next.replicas.len()) } else { 1 };
+        let awaits_leader = self.rules.may_commit_by_majority && self.rules.min_isr.of(next) >= 2 && !self.is_from_leader;
         if next.isr.len() >= min_isr && !awaits_leader {
             (next.elr, next.last_known_elr) = (vec![], vec![]);
         } else if let Some(leader) = next.leader {

@@ -51,6 +51,7 @@ impl Metadata {
     pub(super) fn reassign_partitions(&self, ask: &ReassignPartitions) -> (Vec<Record>, Reply) {
         let mut draft = self.draft();
         let topics = ask.topics.iter().map(|topic| {
+            draft.image.end_of_growth(&topic.name).into_iter().for_each(|record| draft.push(record));
             let partitions = topic.partitions.iter().map(|(index, target)| {
                 (*index, reassign(&mut draft, &topic.name, *index, target.as_deref(), ask.allow_replication_factor_change))
             });

@@ -123,6 +123,11 @@ pub enum CreateTopicError {
     Config(#[from] TopicConfigError),
     #[error("{setting} has {length} bytes; a setting has at most {MAX_TEXT}")]
     SettingTooLong { setting: String, length: usize },
+    #[error(
+        "durability=majority needs a min.insync.replicas of at least 2 and more replicas than that, and this topic has {min_isr} and \
+         {replicas}; leave the option out"
+    )]
+    UselessMajority { min_isr: usize, replicas: i16 },
     #[error(transparent)]
     Gate(#[from] super::GateError),
 }
@@ -199,7 +204,7 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicNameError> {
 }
 
 impl Metadata {
-    pub(super) fn create_topics(&self, ask: &CreateTopics) -> (Vec<Record>, Reply) {
+    pub(super) fn create_topics(&self, now: Timestamp, ask: &CreateTopics) -> (Vec<Record>, Reply) {
         let repeated = repeated(ask.topics.iter().map(|topic| topic.name.as_str()));
         let mut ahead = self.image.clone();
         let mut left = MAX_PARTITIONS;
@@ -220,14 +225,15 @@ impl Metadata {
             // Each topic continues the round where the last one ended, so many small topics spread like one large one.
             let start = ask.placement_start.wrapping_add((MAX_PARTITIONS - left).unsigned_abs());
             let tiered = super::tiering::tiered_by_default(topic, &settings);
-            let completed = Self::with_default_durability(tiered.unwrap_or_else(|| topic.clone()), &settings);
-            let result = self.create_topic(&ahead, &completed, &settings, start, left).map(|(mut created, records)| {
+            let completed = self.with_default_durability(tiered.unwrap_or_else(|| topic.clone()), &settings);
+            let result = self.create_topic(&ahead, &completed, &settings, start, left);
+            let result = result.and_then(|made| self.check_majority(&completed, &settings).map(|()| made)).map(|(mut created, records)| {
                 left -= i64::from(created.num_partitions);
                 records.iter().for_each(|record| ahead.apply(record));
                 if ask.validate_only {
                     created.topic_id = TopicId::NONE;
                 } else {
-                    made.extend(records);
+                    made.extend(records.into_iter().chain(self.start_of_growth(now, topic)));
                 }
                 created
             });
@@ -256,7 +262,7 @@ impl Metadata {
         let mut records = vec![Record::Topic { name: ask.name.clone(), topic_id: ask.topic_id }];
         records.extend(self.own_directory(image, ask)?);
         records.extend(configs);
-        let overrides = ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect();
+        let overrides = overrides_of(ask);
         super::tiering::check_change(&ask.name, &Default::default(), &overrides)?;
         records.extend(self.open_topic_gates(image, &Default::default(), &overrides)?);
         for (index, replicas) in (0..).map(PartitionIndex).zip(placed) {
@@ -281,13 +287,20 @@ impl Metadata {
         Ok(Some(Record::Own(OwnRecord::TopicLabel(label))))
     }
 
+    pub(super) fn replication_factor_of(&self, ask: &CreateTopic) -> i16 {
+        match ask.assignments.first() {
+            Some(first) => i16::try_from(first.brokers.len()).unwrap_or(i16::MAX),
+            None if i32::from(ask.replication_factor) == DEFAULT => self.default_replication_factor(),
+            None => ask.replication_factor,
+        }
+    }
+
     fn place(&self, image: &Image, ask: &CreateTopic, start: u64, left: i64) -> Result<Vec<Vec<BrokerId>>, CreateTopicError> {
         let count = if ask.num_partitions == DEFAULT { self.options.num_partitions } else { ask.num_partitions };
         if count < 1 {
             return Err(CreateTopicError::PartitionCount { asked: count });
         }
-        let asked = ask.replication_factor;
-        let factor = if i32::from(asked) == DEFAULT { self.options.default_replication_factor } else { asked };
+        let factor = self.replication_factor_of(ask);
         if factor < 1 {
             return Err(CreateTopicError::ReplicationFactor { asked: factor });
         }
@@ -353,6 +366,10 @@ impl<'a> Named<'a> {
     fn once(&self, named: &TopicRef) -> bool {
         self.all.contains(named) && !self.twice.contains(named)
     }
+}
+
+pub(super) fn overrides_of(ask: &CreateTopic) -> topic_config::Overrides {
+    ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect()
 }
 
 /// Names that come more than once.

@@ -78,7 +78,8 @@ pub fn founding_record() -> Record {
 }
 
 impl Image {
-    fn was_founded_with_undelete(&self) -> bool {
+    /// Whether the cluster was neither adopted nor created by a release without undelete.
+    pub(super) fn was_founded_here(&self) -> bool {
         self.configs(&founding_resource()).is_some_and(|options| options.contains_key(FOUNDING_OPTION))
     }
 
@@ -86,7 +87,7 @@ impl Image {
     pub fn undelete_period(&self, file: &std::sync::Arc<Settings>) -> Duration {
         match self.broker_levels(file, None).effective().optional(UNDELETE_MS) {
             Some(period_ms) => Duration::from_millis(period_ms.unsigned_abs()),
-            None if self.was_founded_with_undelete() => NEW_CLUSTER_PERIOD,
+            None if self.was_founded_here() => NEW_CLUSTER_PERIOD,
             None => Duration::ZERO,
         }
     }

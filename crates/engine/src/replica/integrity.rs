@@ -165,6 +165,7 @@ impl Integrity {
             is_tier_unchecked: self.tier.is_unchecked,
             copied_compacted_to: self.copied_compacted_to,
             is_page_cache: !self.is_durable(log),
+            arrivals: log.arrivals(),
         }
     }
 

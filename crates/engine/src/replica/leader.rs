@@ -78,8 +78,6 @@ struct ParkedAck {
 pub struct Leader {
     epoch: LeaderEpoch,
     high_watermark: Offset,
-    replicas: usize,
-    in_sync: usize,
     acks: VecDeque<ParkedAck>,
     /// Those who wait for the segment only.
     written: VecDeque<ParkedAck>,
@@ -90,8 +88,8 @@ impl Leader {
     /// Begins to lead in `epoch`.
     ///
     /// `high_watermark`: the one that was checkpointed; a lone replica's is its log end at once, because its in-sync set is itself.
-    pub fn new(epoch: LeaderEpoch, high_watermark: Offset, replicas: usize) -> Self {
-        Self { epoch, high_watermark, replicas, in_sync: replicas, acks: VecDeque::new(), written: VecDeque::new(), readers: Vec::new() }
+    pub fn new(epoch: LeaderEpoch, high_watermark: Offset) -> Self {
+        Self { epoch, high_watermark, acks: VecDeque::new(), written: VecDeque::new(), readers: Vec::new() }
     }
 
     pub fn epoch(&self) -> LeaderEpoch {
@@ -109,10 +107,6 @@ impl Leader {
         self.epoch = epoch;
     }
 
-    pub(super) fn set_in_sync(&mut self, replicas: usize, in_sync: usize) {
-        (self.replicas, self.in_sync) = (replicas, in_sync);
-    }
-
     /// Wakes the parked readers, so that they check the leader epoch again.
     pub(super) fn wake_readers(&mut self, effects: &mut Effects) {
         effects.wake.append(&mut self.readers);
@@ -121,12 +115,6 @@ impl Leader {
     /// Wakes the parked acks=all requests. They stay parked, because the ISR may recover before they look at it.
     pub(super) fn wake_acks(&self, effects: &mut Effects) {
         effects.wake.extend(self.acks.iter().map(|ack| ack.waiter));
-    }
-
-    /// Whether a batch with acks=all may be appended (rule 16). The minimum is capped by the number of replicas (rule 98).
-    pub fn accepts_acks_all(&self, min_insync_replicas: usize) -> Result<(), TooFewReplicas> {
-        let needed = min_insync_replicas.min(self.replicas);
-        if self.in_sync < needed { Err(TooFewReplicas { in_sync: self.in_sync, needed }) } else { Ok(()) }
     }
 
     /// The log's end moved: the high watermark follows the slowest in-sync replica, which a lone leader is itself.
@@ -231,7 +219,7 @@ mod tests {
 
     /// Leads in epoch 4 with the high watermark at 10.
     fn leader() -> Leader {
-        Leader::new(LeaderEpoch(4), Offset(10), 1)
+        Leader::new(LeaderEpoch(4), Offset(10))
     }
 
     #[test]
@@ -307,13 +295,5 @@ mod tests {
         for (name, up_to, expected) in cases {
             assert_eq!(leader().first_kept(up_to), expected, "{name}");
         }
-    }
-
-    #[test]
-    fn the_minimum_is_capped_by_the_replicas() {
-        assert_eq!(leader().accepts_acks_all(2), Ok(()), "one replica, minimum 2: rule 98");
-        let mut shrunk = Leader::new(LeaderEpoch(0), Offset(0), 3);
-        shrunk.in_sync = 1;
-        assert_eq!(shrunk.accepts_acks_all(2), Err(TooFewReplicas { in_sync: 1, needed: 2 }));
     }
 }

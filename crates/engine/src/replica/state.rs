@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::delay::Wait;
 use super::isr::{FollowerFetch, Isr, Progress, Proposal, Verdict};
+use super::leader::TooFewReplicas;
 use super::leader::{Effects, Ends, Leader};
 use super::link::LinkMode;
 use super::pipeline::Written;
@@ -26,6 +27,15 @@ pub struct Assignment<'a> {
     pub min_isr: usize,
     /// See [`Image::commits_by_majority`](crate::metadata::Image::commits_by_majority).
     pub by_majority: bool,
+}
+
+impl Assignment<'_> {
+    /// Whether the controller may at any moment replace this leader by plan: with the preferred replica, or to complete a reassignment.
+    pub fn expects_handover(&self) -> bool {
+        let Self { me, published, .. } = self;
+        let prefers_other = published.replicas.first().is_some_and(|first| first != me && published.isr.contains(first));
+        published.leader == Some(*me) && (prefers_other || published.removing.contains(me))
+    }
 }
 
 #[derive(Debug)]
@@ -63,7 +73,7 @@ impl Replica {
     pub fn new(log: &Log, checkpointed: Offset) -> Self {
         let high_watermark = checkpointed.min(log.acknowledgeable()).max(log.start());
         Self {
-            commits: Leader::new(LeaderEpoch::NONE, high_watermark, 1),
+            commits: Leader::new(LeaderEpoch::NONE, high_watermark),
             role: Role::Follower { leader: None, committed: high_watermark },
             partition_epoch: PartitionEpoch(-1),
             fetchers: Vec::new(),
@@ -93,7 +103,6 @@ impl Replica {
     pub fn lead_alone(&mut self, epoch: LeaderEpoch, log: &mut Log, log_effects: &mut log::Effects) {
         if epoch >= self.epoch() {
             self.commits.renew(epoch);
-            self.commits.set_in_sync(1, 1);
             self.role = Role::Leader { isr: Isr::new(BrokerId(-1), epoch, log.end()), min_isr: 1, inherited: log.start() };
             log.on_leader_epoch(epoch, log_effects);
         }
@@ -138,7 +147,6 @@ impl Replica {
         *known = min_isr;
         isr.on_metadata(now, published);
         isr.set_majority(by_majority, published, min_isr);
-        self.commits.set_in_sync(published.established_replicas(), isr.in_sync());
         if self.is_under_min_isr() {
             self.commits.wake_acks(effects);
         }
@@ -360,6 +368,16 @@ impl Replica {
     /// Whether it leads with too few in-sync replicas to commit anything.
     pub fn is_under_min_isr(&self) -> bool {
         matches!(&self.role, Role::Leader { isr, min_isr, .. } if isr.in_sync() < *min_isr)
+    }
+
+    /// Whether a batch with acks=all may be appended (rule 16).
+    pub fn accepts_acks_all(&self) -> Result<(), TooFewReplicas> {
+        match &self.role {
+            Role::Leader { isr, min_isr, .. } if isr.in_sync() < *min_isr => {
+                Err(TooFewReplicas { in_sync: isr.in_sync(), needed: *min_isr })
+            }
+            Role::Leader { .. } | Role::Follower { .. } => Ok(()),
+        }
     }
 
     /// Whether a new leader's high watermark may still be below one that its predecessor showed to clients (KIP-207).

@@ -91,8 +91,7 @@ fn due(now: Timestamp, max: Duration, record: &Record<'_>) -> (Timestamp, Option
     }
     // The record's timestamp may be an event time long ago, or slightly ahead of this clock.
     let limit = now.max(Timestamp(record.timestamp)).plus(max);
-    // The fallback does not depend on `now`, or each reload would defer the record again.
-    if due > limit { (Timestamp(record.timestamp).plus(max), Some(Cause::DistantDelay)) } else { (due, None) }
+    (due, (due > limit).then_some(Cause::DistantDelay))
 }
 
 /// Saturates, so that a huge number is too distant rather than malformed.

@@ -268,7 +268,7 @@ fn invalid_delays_are_dead_lettered_or_else_delivered() {
     world.pass(99);
     assert_eq!(world.fetch("a", 9), [(4, 1)]);
     world.pass(1);
-    assert_eq!(world.fetch("a", 9), [(3, 1)]);
+    assert_eq!(world.fetch("a", 9), [], "a delay above the maximum does not end early");
 
     let mut world = World::new(&[DELAYS, DEAD_LETTERS]);
     world.produce(jobs());
@@ -461,5 +461,22 @@ fn every_record_ends_accepted_or_dead_lettered_in_any_history() {
         assert!(is_drained, "seed {seed} is stuck");
         assert_eq!(model.done.len(), model.jobs.len(), "seed {seed}");
         assert_eq!(world.shard.summary(&key()).unwrap().start, world.end, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_work_queue_gives_up_a_job_only_with_a_dead_letter_topic_or_a_stated_limit() {
+    let limit = ("share.delivery.count.limit", "3");
+    for (options, expected) in [(&[WORK_QUEUE][..], 50), (&[WORK_QUEUE, DEAD_LETTERS], 5), (&[WORK_QUEUE, limit], 3), (&[], 5)] {
+        let mut world = World::new(options);
+        world.produce(plain(1));
+        let mut deliveries = 0;
+        while deliveries < 50 && !world.fetch("a", 1).is_empty() {
+            deliveries += 1;
+            world.acknowledge("a", (0, 0), Verdict::Release).unwrap();
+            assert!(options.is_empty() || world.fetch("a", 1).is_empty(), "it backs off");
+            world.pass(300_000);
+        }
+        assert_eq!(deliveries, expected, "{options:?}");
     }
 }

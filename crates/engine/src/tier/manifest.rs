@@ -54,8 +54,10 @@ pub struct TierSegment {
     pub bytes: u64,
     pub index_bytes: u32,
     pub largest: Option<TimeOffset>,
-    /// When it was uploaded, or set aside.
+    /// When it was uploaded, or set aside. If it is late, when its records arrived.
     pub since: Timestamp,
+    /// Its records arrived after their timestamps. This is stored as the sign of `since`, which an earlier release then does not use.
+    pub is_late: bool,
     /// Its objects have batches beyond `end`, and its index describes the producers there.
     pub is_truncated: bool,
 }
@@ -243,8 +245,11 @@ impl Manifest {
 
     /// Ends the segments at `end`, where the leader's history differs. Their objects stay for a week.
     pub fn set_aside_from(&mut self, now: Timestamp, end: Offset) {
-        self.set_aside
-            .extend(self.segments.iter().filter(|segment| segment.end > end).map(|segment| TierSegment { since: now, ..*segment }));
+        self.set_aside.extend(self.segments.iter().filter(|segment| segment.end > end).map(|segment| TierSegment {
+            since: now,
+            is_late: false,
+            ..*segment
+        }));
         if let Some(straddling) = self.segments.iter_mut().find(|segment| segment.id.base < end && end < segment.end) {
             (straddling.end, straddling.is_truncated) = (end, true);
             self.complete_at = None;
@@ -255,8 +260,16 @@ impl Manifest {
     /// Sets aside the segments among `present` that it does not list and that start at or after its end (T6). Returns the first of them.
     pub fn set_aside_unlisted(&mut self, now: Timestamp, present: impl Iterator<Item = SegmentId>) -> Option<SegmentId> {
         let unlisted: Vec<SegmentId> = present.filter(|id| id.base >= self.end() && !self.references(*id)).collect();
-        let unknown =
-            |&id: &SegmentId| TierSegment { id, end: id.base, bytes: 0, index_bytes: 0, largest: None, since: now, is_truncated: true };
+        let unknown = |&id: &SegmentId| TierSegment {
+            id,
+            end: id.base,
+            bytes: 0,
+            index_bytes: 0,
+            largest: None,
+            since: now,
+            is_late: false,
+            is_truncated: true,
+        };
         self.set_aside.extend(unlisted.iter().map(unknown));
         unlisted.first().copied()
     }
@@ -268,7 +281,12 @@ impl Manifest {
 
     /// Keeps the objects of `segment`, which has left below the log start, so that its records can be recovered before `until`.
     pub fn hold(&mut self, segment: TierSegment, until: Timestamp) {
-        self.set_aside.push(TierSegment { index_bytes: HELD, since: Timestamp(until.get().saturating_sub(SET_ASIDE_MS)), ..segment });
+        self.set_aside.push(TierSegment {
+            index_bytes: HELD,
+            is_late: false,
+            since: Timestamp(until.get().saturating_sub(SET_ASIDE_MS)),
+            ..segment
+        });
     }
 
     /// The segments that are held at `now`, each with the time at which that ends.
@@ -293,7 +311,14 @@ impl Manifest {
 impl TierSegment {
     /// The time from which retention counts.
     pub fn age_from(&self) -> Timestamp {
-        self.largest.map_or(self.since, |largest| largest.timestamp)
+        self.largest.filter(|_| !self.is_late).map_or(self.since, |largest| largest.timestamp)
+    }
+
+    /// This segment, whose records arrived at `time` if that is known.
+    #[must_use]
+    pub fn arrived_at(self, time: Option<Timestamp>) -> Self {
+        let late = time.filter(|time| self.largest.is_some_and(|largest| largest.timestamp < *time));
+        late.map_or(self, |since| Self { since, is_late: true, ..self })
     }
 
     /// The earlier of its upload and its latest record. For a merged segment, the upload is that of its first source.
@@ -306,7 +331,8 @@ impl TierSegment {
         bytes.extend(self.id.base.get().to_be_bytes().into_iter().chain(self.id.epoch.get().to_be_bytes()));
         bytes.extend([self.id.random.cast_signed(), self.end.get(), self.bytes.cast_signed()].into_iter().flat_map(i64::to_be_bytes));
         bytes.extend(self.index_bytes.to_be_bytes());
-        bytes.extend([largest.timestamp.get(), largest.offset.get(), self.since.get()].into_iter().flat_map(i64::to_be_bytes));
+        let since = if self.is_late { self.since.get().saturating_neg() } else { self.since.get() };
+        bytes.extend([largest.timestamp.get(), largest.offset.get(), since].into_iter().flat_map(i64::to_be_bytes));
         bytes.push(self.is_truncated.into());
     }
 
@@ -315,6 +341,10 @@ impl TierSegment {
         let (end, bytes, index_bytes) = (Offset(fields.i64()), fields.i64().cast_unsigned(), fields.u32());
         let largest = Some(TimeOffset { timestamp: Timestamp(fields.i64()), offset: Offset(fields.i64()) });
         let largest = largest.filter(|largest| largest.timestamp >= Timestamp(0));
-        Self { id, end, bytes, index_bytes, largest, since: Timestamp(fields.i64()), is_truncated: fields.i8() != 0 }
+        let since = fields.i64();
+        // That of a held segment is derived from the end of its period, and may be negative.
+        let is_late = since < 0 && index_bytes != HELD;
+        let since = Timestamp(if is_late { since.saturating_neg() } else { since });
+        Self { id, end, bytes, index_bytes, largest, since, is_late, is_truncated: fields.i8() != 0 }
     }
 }

@@ -108,6 +108,7 @@ impl Merger {
         // The next merge must know how far back it reaches. Without timestamps, retention counts from this time instead.
         segment.since = if segment.largest.is_some() { sources.iter().map(TierSegment::oldest).min()? } else { last.since };
         let is_exact = segment.end == last.end && segment.bytes == sources.iter().map(|source| source.bytes).sum::<u64>();
-        is_exact.then_some((segment, index))
+        let arrived = sources.iter().filter(|source| source.is_late).map(|source| source.since).max();
+        is_exact.then_some((segment.arrived_at(arrived), index))
     }
 }

@@ -181,7 +181,8 @@ fn history(days: i64, bytes: u64) -> (u64, u64) {
     for number in 0..days * 86_400_000 / INTERVAL_MS {
         let (id, since) = (SegmentId { base: Offset(number), epoch: LeaderEpoch(1), random: 0 }, Timestamp(number * INTERVAL_MS));
         let largest = Some(crate::log::TimeOffset { timestamp: since, offset: id.base });
-        let uploaded = TierSegment { id, end: Offset(number + 1), bytes, index_bytes: 0, largest, since, is_truncated: false };
+        let uploaded =
+            TierSegment { id, end: Offset(number + 1), bytes, index_bytes: 0, largest, since, is_late: false, is_truncated: false };
         manifest.push(uploaded, &Default::default());
         longest = longest.max(manifest.segments().len());
         // One search in sixteen uploads finds the same runs, and keeps the test quick.
@@ -221,7 +222,8 @@ fn a_merged_segment_spans_several_objects() {
     }
     objects.extend(merger.last_object());
     assert_eq!(objects.iter().map(|(number, object)| (*number, object.len() >> 20)).collect::<Vec<_>>(), [(0, 16), (1, 16), (2, 8)]);
-    let source = TierSegment { id, end: Offset(40), bytes, index_bytes: 0, largest: None, since: Timestamp(0), is_truncated: false };
+    let source =
+        TierSegment { id, end: Offset(40), bytes, index_bytes: 0, largest: None, since: Timestamp(0), is_late: false, is_truncated: false };
     let index = SegmentIndex::parse(id, &merger.finish(Timestamp(1), &[source]).unwrap().1).unwrap();
     let is_intact = |part: &Part| part.matches(&objects[part.object as usize].1[part.position as usize..][..part.length as usize]);
     assert!(index.parts_from(Offset::ZERO).iter().all(is_intact));

@@ -110,8 +110,16 @@ impl SegmentWriter {
         let bytes = self.parts.iter().map(|part| u64::from(part.length)).sum();
         let index = SegmentIndex { parts: self.parts, aborted, snapshot }.to_bytes(self.id);
         let index_bytes = u32::try_from(index.len()).unwrap_or(u32::MAX);
-        let segment =
-            TierSegment { id: self.id, end: self.end, bytes, index_bytes, largest: self.largest, since: now, is_truncated: false };
+        let segment = TierSegment {
+            id: self.id,
+            end: self.end,
+            bytes,
+            index_bytes,
+            largest: self.largest,
+            since: now,
+            is_late: false,
+            is_truncated: false,
+        };
         Some((segment, index))
     }
 }

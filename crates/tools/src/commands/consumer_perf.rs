@@ -91,6 +91,7 @@ fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings
     settings.set("receive.buffer.bytes", arguments.flags.socket_buffer_size);
     settings.set_default("group.id", format!("perf-consumer-{}", fastrand::u32(..)));
     settings.set_default("auto.offset.reset", "earliest");
+    settings.set_default("isolation.level", "read_uncommitted");
     settings.set_default("client.id", "perf-consumer-client");
     Ok(settings)
 }

@@ -110,6 +110,7 @@ fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings
     settings.set("auto.offset.reset", arguments.reset_policy.as_ref());
     settings.set("enable.auto.commit", Some(arguments.enable_autocommit));
     settings.set_default("auto.offset.reset", "earliest");
+    settings.set_default("isolation.level", "read_uncommitted");
     Ok(settings)
 }
 

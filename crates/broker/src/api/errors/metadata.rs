@@ -37,7 +37,9 @@ impl From<CreateTopicError> for Refusal {
             },
             CreateTopicError::Assignment(assignment) => code_of_assignment(assignment),
             CreateTopicError::Config(config) => return super::configs::of_topic_config(config),
-            CreateTopicError::SettingTooLong { .. } | CreateTopicError::Gate(_) => ErrorCode::InvalidConfig,
+            CreateTopicError::SettingTooLong { .. } | CreateTopicError::UselessMajority { .. } | CreateTopicError::Gate(_) => {
+                ErrorCode::InvalidConfig
+            }
         };
         Self::because(code, &error)
     }

@@ -47,9 +47,11 @@ pub(crate) async fn restore(tier: &Tier, options: &RestoreOptions) -> Result<Bac
     backup.raise_leader_epochs(|key| before.backup.topic_or_held(key.topic)?.partitions.get(&key.partition).map(|it| it.leader_epoch));
     report.complete_at_ms = report.complete_at_ms.max(before.report.complete_at_ms);
     (report.cluster_id, report.owner) = (before.report.cluster_id, before.report.owner);
-    let until = Timestamp(tier.node.now().wall.get() + RETENTION_PAUSE_MS);
+    let now = tier.node.now().wall.get();
     for topic in report.topics.iter().filter(|topic| options.paused_topics.contains(&topic.name)) {
-        backup.pause_retention(&topic.name, until);
+        // The restore counts as the arrival of the records.
+        let pause_ms = topic.retention_ms.unwrap_or(0).max(RETENTION_PAUSE_MS);
+        backup.pause_retention(&topic.name, Timestamp(now.saturating_add(pause_ms)));
     }
     let image = tier.node.image();
     let empty_topic = |name: &str| image.topic(name).filter(|_| options.empty_topics.iter().any(|it| it == name)).map(|topic| topic.id);

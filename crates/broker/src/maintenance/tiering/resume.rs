@@ -47,7 +47,7 @@ impl Visit<'_> {
             None if end < manifest.start() => self.restart(manifest.start(), manifest.start(), Vec::new()),
             None => true,
         };
-        if !is_complete {
+        if !is_complete || (!has_rehearsed && self.skip_deleted(&manifest)) {
             return Ok(Next::Soon);
         }
         if !manifest.segments().is_empty() {
@@ -55,6 +55,17 @@ impl Visit<'_> {
         }
         partition.on_tier_continued(self.replicas);
         Ok(Next::Soon)
+    }
+
+    /// Moves the log start to that of a backup, whose first batch may begin with deleted records. Returns whether it has yet to move.
+    pub(super) fn skip_deleted(&self, manifest: &Manifest) -> bool {
+        let start = manifest.start().min(self.partition.high_watermark());
+        let is_due = manifest.kind == Kind::Backup && start > self.partition.log_start();
+        if is_due {
+            self.partition.note_retained_from(start);
+            self.replicas.replication.log_start_moved.notify_one();
+        }
+        is_due
     }
 
     /// Fences earlier owners (T7), and sets aside the segments beyond the manifest's end (T6).

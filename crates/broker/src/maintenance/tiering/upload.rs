@@ -36,7 +36,7 @@ impl Visit<'_> {
         let (epochs, options) = self.partition.look(|log, _| (log.epochs().clone(), *log.options()))?;
         for range in ranges {
             // Before the batches, because compaction removes an entry together with its records.
-            let aborted = self.partition.look(|log, _| log.aborted_within(base..range.end))?;
+            let (aborted, arrived) = self.partition.look(|log, _| (log.aborted_within(base..range.end), log.arrival_at(range.start)))?;
             let id = SegmentId { base, epoch, random: node.os.entropy.next_u64() };
             let writer = self.upload_batches(id, SegmentWriter::new(id, producers), range.end).await?;
             let finished;
@@ -44,7 +44,7 @@ impl Visit<'_> {
             let Some((segment, index)) = finished else { continue };
             self.tier.store.put(&names::index(self.key, id), index.into()).await?;
             next.kind = kind;
-            next.push(segment, &epochs);
+            next.push(segment.arrived_at(arrived), &epochs);
             base = segment.end;
         }
         // A tombstone stays for `delete.retention.ms` after the pass that removed its values.

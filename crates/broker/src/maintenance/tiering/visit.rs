@@ -103,6 +103,11 @@ impl Visit<'_> {
             }
         }
         let mut next = Next::NextRound;
+        // A replicated log commits the restored records only after it has begun to serve its followers.
+        if let Some(known) = known.filter(|known| is_outrun && partition.is_leader() && known.start() <= partition.log_end()) {
+            self.skip_deleted(&known);
+            next = if known.kind == Kind::Backup { Next::Soon } else { next };
+        }
         if partition.is_leader() && !is_rehearsal {
             next = self.lead(progress).await?;
         } else {

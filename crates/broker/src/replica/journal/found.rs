@@ -379,6 +379,8 @@ fn append(log: &mut Log, files: &PartitionFiles, batch: RawBatch<'_>, now: Now, 
         )));
     }
     let appended = log.append_copy(now, batch, effects).map_err(io::Error::other)?;
+    // The journal does not say when the batch arrived.
+    log.note_copy_arrival(now.wall, batch);
     if let Some(roll) = &appended.rolled {
         files.roll(roll)?;
     }

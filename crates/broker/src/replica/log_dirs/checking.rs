@@ -38,6 +38,7 @@ impl Replication {
         mut findings: Findings,
         now: Now,
     ) -> io::Result<(Integrity, bool)> {
+        log.restore_arrivals(&marks.arrivals, marks.committed);
         if self.leader_epoch.is_none() {
             // Under `page-cache`, a power failure may take committed records.
             if log.options().durability == Durability::PageCache {

@@ -186,10 +186,12 @@ impl LogDirectories {
             *places = kept;
             for directory in outdated {
                 let folder = directory.path.join(&name);
-                tracing::info!(folder = %folder.display(), "folder_left_by_a_move");
-                let dropped = self.drop_folder(&folder, &partition.0, partition.1, assigned.topic.0);
+                // It may be left from a move, or be the only copy on a disk that was missing. `strays` removes it only on evidence.
+                let renamed = numbered(&directory.path, &name, assigned.topic, "stray");
+                tracing::warn!(folder = %folder.display(), renamed = %renamed.display(), "second_copy_set_aside");
                 // It must not come back after the next move, when the metadata say that the right one is here.
-                dropped.and_then(|()| self.disk.sync_dir(&directory.path)).map_err(|error| directory.failed(error))?;
+                let set_aside = self.disk.rename(&folder, &renamed).and_then(|()| self.disk.sync_dir(&directory.path));
+                set_aside.map_err(|error| directory.failed(error))?;
             }
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 
-use milena_engine::log::marks::{self, COPIED_COMPACTION, LOG_MARKS, LogMarks, PAGE_CACHE_LOGS, SYNCED_ENDS};
+use milena_engine::log::marks::{self, ARRIVALS, COPIED_COMPACTION, LOG_MARKS, LogMarks, PAGE_CACHE_LOGS, SYNCED_ENDS};
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_os::disk::{Disk, File, OpenOptions};
@@ -33,6 +33,8 @@ pub(super) struct MarkFiles {
     copied_compaction: Mutex<Option<Vec<u8>>>,
     /// Likewise for [`PAGE_CACHE_LOGS`].
     page_cache_logs: Mutex<Option<Vec<u8>>>,
+    /// Likewise for [`ARRIVALS`].
+    arrivals: Mutex<Option<Vec<u8>>>,
 }
 
 /// The open [`SYNCED_ENDS`] file.
@@ -58,7 +60,12 @@ impl MarkFiles {
         for key in read_own(disk, &unsynced, marks::parse_page_cache_logs)?.into_keys() {
             found.entry(key).and_modify(|marks| marks.is_page_cache = true);
         }
+        let late = directory.join(ARRIVALS);
+        for (key, arrivals) in read_own(disk, &late, marks::parse_arrivals)? {
+            found.entry(key).and_modify(|marks| marks.arrivals = arrivals);
+        }
         // The first checkpoint replaces or removes these files.
+        let arrivals = Mutex::new(disk.exists(&late)?.then(Vec::new));
         let page_cache_logs = Mutex::new(disk.exists(&unsynced)?.then(Vec::new));
         let copied_compaction = Mutex::new(disk.exists(&copies)?.then(Vec::new));
         let recent = Recent { length: ends.len().next_multiple_of(marks::SYNCED_END_BYTES) as u64, ..Recent::default() };
@@ -68,6 +75,7 @@ impl MarkFiles {
             recent: Mutex::new(recent),
             copied_compaction,
             page_cache_logs,
+            arrivals,
             ..Self::default()
         })
     }
@@ -78,19 +86,20 @@ impl MarkFiles {
             (COPIED_COMPACTION, &self.copied_compaction, marks::copied_compaction(all)),
             (PAGE_CACHE_LOGS, &self.page_cache_logs, marks::page_cache_logs(all)),
         ];
-        for (name, written, contents) in additions {
-            if contents == *lock(written) {
-                continue;
-            }
-            let path = directory.join(name);
-            match &contents {
-                Some(bytes) => disk.write_atomically(&path, bytes)?,
-                None => crate::log::PartitionFiles::remove(disk, &[path])?,
-            }
-            *lock(written) = contents;
-        }
-        Ok(())
+        additions.into_iter().try_for_each(|(name, written, contents)| write_addition(disk, &directory.join(name), written, contents))
     }
+}
+
+/// Gives the file at `path` these `contents`, or removes it, unless `written` shows that it has them.
+fn write_addition(disk: &Disk, path: &Path, written: &Mutex<Option<Vec<u8>>>, contents: Option<Vec<u8>>) -> io::Result<()> {
+    if contents != *lock(written) {
+        match &contents {
+            Some(bytes) => disk.write_atomically(path, bytes)?,
+            None => crate::log::PartitionFiles::remove(disk, &[path.to_owned()])?,
+        }
+        *lock(written) = contents;
+    }
+    Ok(())
 }
 
 impl Recent {
@@ -174,6 +183,7 @@ impl LogDirectories {
         let bytes = marks::to_bytes(all);
         let has_changed = lock(&files.written).replace(crc32c(&bytes)) != Some(crc32c(&bytes));
         let _under_way = self.calls(path).map(|calls| calls.begin());
+        write_addition(&self.disk, &path.join(ARRIVALS), &files.arrivals, marks::arrivals(all)).map_err(|error| directory.failed(error))?;
         if has_changed {
             self.disk.write_atomically(&path.join(LOG_MARKS), &bytes).map_err(|error| directory.failed(error))?;
         }

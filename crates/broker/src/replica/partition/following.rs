@@ -7,7 +7,7 @@ use milena_engine::log::{self, Epochs, Log};
 use milena_engine::planted::Planted;
 use milena_engine::replica::follower::{self, Fetched, Truncation};
 use milena_engine::replica::pipeline::Written;
-use milena_engine::types::{BrokerId, LeaderEpoch, Now, Offset, Waiter};
+use milena_engine::types::{BrokerId, LeaderEpoch, Now, Offset, Timestamp, Waiter};
 
 use super::turn::{Place, Taken, Turns};
 use super::{Partition, State};
@@ -51,6 +51,8 @@ pub(crate) struct Response<'a> {
     pub(crate) frame: &'a [u8],
     pub(crate) high_watermark: Offset,
     pub(crate) log_start: Offset,
+    /// When the records arrived at the leader, if they were not on time.
+    pub(crate) arrived: Option<Timestamp>,
 }
 
 impl State {
@@ -127,7 +129,7 @@ impl Partition {
                 let truncation = follower::truncate_to(&state.log, records.first);
                 return self.queue_truncation(replicas, state, truncation, response.high_watermark);
             }
-            self.stage_copies(&mut state, (now, by), (records, response.frame), leader_epochs, turns);
+            self.stage_copies(&mut state, (now, by), (records, response.frame), (leader_epochs, response.arrived), turns);
             state.awaits_flush = Some(by);
         }
         state.integrity.on_following();
@@ -144,7 +146,7 @@ impl Partition {
         state: &mut State,
         (now, by): (Now, Waiter),
         (records, frame): (Fetched<'_>, &[u8]),
-        leader_epochs: &Epochs,
+        (leader_epochs, arrived): (&Epochs, Option<Timestamp>),
         turns: &mut Turns,
     ) {
         let mut effects = log::Effects::default();
@@ -155,6 +157,9 @@ impl Partition {
         for batch in records.batches() {
             let adopted_epochs = state.log.adopt_epochs_before(batch, leader_epochs);
             let appended = state.log.append_copy(now, batch, &mut effects).expect("verified batches continue the log, which is in service");
+            if let Some(time) = arrived {
+                state.log.note_copy_arrival(time, batch);
+            }
             let sync = bypasses_journal || adopted_epochs || (state.log.flush_is_due() && !self.journaled);
             let (segment, position, counts_at) = (appended.segment, appended.position, appended.last_offset.plus(1));
             let place =

@@ -282,8 +282,8 @@ pub enum Acks {
     None,
     /// The leader's segment.
     Leader,
-    /// Every in-sync replica; at least `min_insync_replicas` of them.
-    All { min_insync_replicas: usize },
+    /// Every in-sync replica; at least `min.insync.replicas` of them.
+    All,
 }
 
 /// A batch that has its offsets; it counts when the high watermark reaches `counts_at`.
@@ -446,10 +446,11 @@ impl Partition {
         let mut state = self.lock().map_err(AppendError::from)?;
         self.admit(&state, Some(origin))?;
         let State { log, replica, turn, appended: counted, .. } = &mut *state;
-        let leader = replica.commits();
-        if let Acks::All { min_insync_replicas } = incoming.acks {
-            leader.accepts_acks_all(min_insync_replicas).map_err(AppendError::from)?;
+        let all = matches!(incoming.acks, Acks::All);
+        if all {
+            replica.accepts_acks_all().map_err(AppendError::from)?;
         }
+        let leader = replica.commits();
         let verification = match origin {
             Origin::Client(verification) | Origin::Coordinator(verification) | Origin::AfterGap { verification, .. } => verification,
         };
@@ -472,7 +473,6 @@ impl Partition {
         };
         counted.note(&incoming.checked.header, incoming.bytes.len());
         let counts_at = appended.last_offset.plus(1);
-        let all = matches!(incoming.acks, Acks::All { .. });
         let place = Place {
             segment: appended.segment,
             position: appended.position,

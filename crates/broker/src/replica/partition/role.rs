@@ -18,6 +18,7 @@ use super::quiet::{Listed, Quiet};
 use super::{OutOfService, Partition};
 use crate::controller::stall_timeout;
 use crate::replica::Replicas;
+use crate::replica::handover::Handovers;
 
 /// Paces `milena.maintenance.leave.isr` where the detection of stalls is turned off. It is the default of `milena.peer.stall.timeout.ms`.
 const DEFAULT_STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +40,7 @@ pub(super) struct Status {
     follower_throttled: AtomicBool,
     store_route: AtomicBool,
     by_majority: AtomicBool,
+    expects_handover: AtomicBool,
     /// It follows a leader from outside the ISR.
     pub(super) catching_up: AtomicBool,
     pub(super) quiet: Quiet,
@@ -93,6 +95,7 @@ impl Partition {
         state.released.clear();
         state.replica.set_link(image.link_mode(self.topic_id));
         self.status.by_majority.store(assignment.by_majority, Ordering::Relaxed);
+        self.status.expects_handover.store(assignment.expects_handover(), Ordering::Release);
         let now = replicas.node.monotonic();
         state.replica.on_assignment(now, assignment, &mut state.log, &mut effects, &mut state.released);
         state.replica.set_lag_allowance(now, if self.has_store_route() { LAG_ALLOWANCE } else { Duration::ZERO });
@@ -212,6 +215,17 @@ impl Partition {
     /// Whether commits may go without one replica's fsync.
     pub(crate) fn commits_by_majority(&self) -> bool {
         self.status.by_majority.load(Ordering::Relaxed)
+    }
+
+    /// Whether it leads, has followers, and has enough of them in sync to commit.
+    pub(crate) fn can_commit_to_followers(&self) -> bool {
+        self.is_leader() && self.is_replicated() && !self.is_under_min_isr()
+    }
+
+    /// Whether an append with acks=1 that ends at `end` waits for its commit (`handover`). If so, `by` is woken at the commit.
+    pub(crate) fn holds_for_handover(&self, handovers: &Handovers, end: Offset, by: Waiter) -> bool {
+        let is_expected = self.status.expects_handover.load(Ordering::Acquire) || handovers.is_any_in_progress();
+        is_expected && self.can_commit_to_followers() && self.lock().is_ok_and(|mut state| state.replica.commits().park_duplicate(end, by))
     }
 
     /// Whether an append of `tenure` that ends at `end` is committed.

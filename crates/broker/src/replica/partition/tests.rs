@@ -70,7 +70,7 @@ pub(crate) fn append_with(
         dense: true,
         misdescribed: false,
     };
-    let acks = Acks::All { min_insync_replicas: 1 };
+    let acks = Acks::All;
     let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by };
     partition.append(node.now(), incoming, Origin::Client(Verification::None), turns).expect("appended")
 }

@@ -224,7 +224,7 @@ impl Partition {
         let records = Fetched::verify(batches, state.replica.epoch()).ok().flatten();
         let Some(records) = records.filter(|records| records.first >= state.log.reserved_end()) else { return false };
         let mut turns = Turns::of(replicas);
-        self.stage_copies(&mut state, (replicas.node.now(), by), (records, batches), &Epochs::default(), &mut turns);
+        self.stage_copies(&mut state, (replicas.node.now(), by), (records, batches), (&Epochs::default(), None), &mut turns);
         drop(state);
         turns.perform(batches, replicas);
         true

@@ -36,7 +36,6 @@ pub(crate) enum Origin {
 pub(crate) struct IncomingMarker {
     pub(crate) marker: EndTxnMarker,
     pub(crate) epoch: MarkerEpoch,
-    pub(crate) min_insync_replicas: usize,
     pub(crate) by: Waiter,
 }
 
@@ -54,12 +53,12 @@ impl Partition {
         incoming: IncomingMarker,
         turns: &mut Turns,
     ) -> Result<Offset, LeaderAppendError> {
-        let IncomingMarker { marker, epoch, min_insync_replicas, by } = incoming;
+        let IncomingMarker { marker, epoch, by } = incoming;
         let mut bytes = marker.batch();
         let mut state = self.lock().map_err(AppendError::from)?;
         self.admit(&state, None)?;
         let State { log, replica, turn, unindexed_aborts, .. } = &mut *state;
-        replica.commits().accepts_acks_all(min_insync_replicas).map_err(AppendError::from)?;
+        replica.accepts_acks_all().map_err(AppendError::from)?;
         log.check_marker(&marker, epoch)?;
         let contents = Marker { committed: marker.committed, coordinator_epoch: marker.coordinator_epoch };
         let mut effects = log::Effects::default();

@@ -109,7 +109,8 @@ impl Truncating<'_> {
         let marks = Marks { clean: false, recovery_point, log_start: Some(log_start), cleaned_to, resume: resume.map(|(_, point)| point) };
         let replication = Replication { leader_epoch: partition.latest_epoch(), is_being_added: false, is_established: true };
         let expected = replication.expect(Some(promised.clone()));
-        let (opened, findings) = replicas.log_directories.reopen(folder, (marks, expected), *log.options(), replicas.node.now())?;
+        let (mut opened, findings) = replicas.log_directories.reopen(folder, (marks, expected), *log.options(), replicas.node.now())?;
+        opened.log.restore_arrivals(&promised.arrivals, log.reserved_end());
         // Only a restart removes a short replica from leadership and the ISR.
         if self.is_repair() && opened.log.end() < log.end() {
             return Err(io::Error::other("the end of its log is lost too; restart the broker to repair it"));

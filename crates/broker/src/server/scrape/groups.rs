@@ -9,10 +9,11 @@ use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{Offset, Timestamp, TopicId};
 use milena_reports::lag::{Backlog, Progress};
 
-use super::lags::{Lags, PartitionKey, Place};
+use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
 use crate::api::context::Broker;
 use crate::cluster::NodeContext;
+use crate::coordinator::leaders::PartitionKey;
 use crate::observability::metrics::series::label;
 
 /// Group ids that are taken from a shard at once.

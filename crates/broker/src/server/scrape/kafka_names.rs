@@ -167,7 +167,7 @@ impl Replica {
         };
         let is_led = partition.is_leader() && !partition.is_out_of_service();
         let Some(published) = image.partition(&partition.topic, partition.index).filter(|_| is_led) else { return log };
-        let min_isr = image.min_insync_replicas(&partition.topic, published, &broker.node.config.settings);
+        let min_isr = image.min_isr(&partition.topic, &broker.node.config.settings).effective(published);
         Self {
             replicas: published.replicas.len() as i64,
             in_sync: published.isr.len() as i64,

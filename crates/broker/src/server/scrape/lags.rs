@@ -14,11 +14,11 @@ use futures_util::stream::iter;
 use milena_engine::metadata::Image;
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::view::Isolation;
-use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset, PartitionIndex, TopicId};
+use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use milena_reports::lag::{Aborted, Backlog, Search};
 
-use super::remote::Leader;
 use crate::cluster::NodeContext;
+use crate::coordinator::leaders::{Leader, PartitionKey, local_log};
 use crate::replica::Replicas;
 use crate::replica::partition::Partition;
 use crate::replica::partition::read::Ask;
@@ -28,7 +28,6 @@ const TIME_LIMIT: Duration = Duration::from_millis(800);
 /// A read that waits for a disk or the object store does not hold up the others.
 const CONCURRENT_READS: usize = 16;
 
-pub(super) type PartitionKey = (TopicId, PartitionIndex);
 /// A committed offset.
 pub(super) type Place = (PartitionKey, Offset);
 
@@ -154,12 +153,6 @@ fn partitions(places: &[Place]) -> Vec<PartitionKey> {
 
 fn published(image: &Image, (topic, index): PartitionKey) -> Option<&Arc<milena_engine::metadata::Partition>> {
     image.topic_by_id(topic)?.partitions.get(&index)
-}
-
-/// `None` where ListOffsets would report no offsets either.
-fn local_log(partition: &Partition) -> Option<Range<i64>> {
-    let start = partition.tiered_offsets().ok().filter(|_| !partition.is_high_watermark_stale())?.start;
-    Some(start.get()..partition.view().ok()?.high_watermark.get())
 }
 
 /// Returns when the search has its result or cannot advance.

@@ -17,7 +17,6 @@ mod kafka_names;
 mod lags;
 mod links;
 mod process;
-mod remote;
 mod replication;
 mod shares;
 mod tier;

@@ -172,8 +172,8 @@ fn adopt(os: &Os, config: &BrokerConfig, places: &mut [Place]) -> Result<(), Ado
 
 /// Marks from before a rollback to Kafka no longer describe the logs.
 fn remove_marks(disk: &Disk, directory: &Path) -> io::Result<()> {
-    use milena_engine::log::marks::{COPIED_COMPACTION, LOG_MARKS, PAGE_CACHE_LOGS, SYNCED_ENDS};
-    for path in [LOG_MARKS, SYNCED_ENDS, COPIED_COMPACTION, PAGE_CACHE_LOGS].map(|name| directory.join(name)) {
+    use milena_engine::log::marks::{ARRIVALS, COPIED_COMPACTION, LOG_MARKS, PAGE_CACHE_LOGS, SYNCED_ENDS};
+    for path in [LOG_MARKS, SYNCED_ENDS, COPIED_COMPACTION, PAGE_CACHE_LOGS, ARRIVALS].map(|name| directory.join(name)) {
         if disk.exists(&path)? {
             disk.remove_file(&path)?;
             disk.sync_dir(directory)?;

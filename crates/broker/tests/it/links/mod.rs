@@ -496,3 +496,40 @@ fn a_link_does_not_connect_to_the_last_address_of_a_name_that_no_longer_resolves
         assert_eq!(pair.target.network().connections(target, source), []);
     });
 }
+
+#[test]
+fn a_failover_leaves_no_offset_ahead_of_the_results_of_its_transaction() {
+    use milena_testkit::transactions::{self, Transactor};
+    simulate(30, async {
+        let mut pair = Pair::start(&["a", "results"]).await;
+        let begin = async || {
+            call(&pair.source, &transactions::find_coordinator("id"), 4).await;
+            let identity = call(&pair.source, &transactions::init("id", 60_000), 5).await;
+            (identity.error_code == 0).then(|| Transactor { id: "id".to_owned(), producer_id: identity.producer_id, epoch: identity.producer_epoch })
+        };
+        let producer = pair.source.wait_for("a producer ID", begin).await;
+        call(&pair.source, &producer.add_partition(("results", 0)), 3).await;
+        call(&pair.source, &producer.produce(("results", 0), 0, 0, b"result"), 9).await;
+        call(&pair.source, &producer.end(true), 3).await;
+        heartbeat(&pair.source, -1).await;
+        commit(&pair.source, -1, 1).await;
+        command(&pair.target, links::create(NAME, &pair.source.bootstrap())).await.unwrap();
+        pair.until("the copy", |link| link.partitions.len() == 2 && is_caught_up(link)).await;
+        pair.source.os().clock.sleep(Duration::from_secs(35)).await;
+        commit(&pair.source, -1, 2).await;
+        pair.source.os().clock.sleep(Duration::from_secs(4)).await;
+        assert_eq!(group_offset(&pair.target).await.0, 2, "a copy that keeps up holds an offset back only briefly");
+
+        let slow = LinkRequest::Update { name: NAME.to_owned(), source: None, bytes_per_second: Some(1024) };
+        command(&pair.target, slow).await.unwrap();
+        for _ in 0..10 {
+            let request = requests::produce("results", batches::of_values(0, &[&vec![0; 500_000]]));
+            call(&pair.source, &request, 9).await;
+        }
+        commit(&pair.source, -1, 3).await;
+        pair.source.os().clock.sleep(Duration::from_secs(5)).await;
+        pair.source.kill(SOURCE).await;
+        command(&pair.target, LinkRequest::Failover { name: NAME.to_owned(), dry_run: false }).await.unwrap();
+        assert_eq!(group_offset(&pair.target).await.0, 2);
+    });
+}

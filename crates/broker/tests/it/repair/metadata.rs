@@ -141,16 +141,12 @@ fn a_survivor_founds_a_quorum_that_the_old_voters_cannot_split() {
 }
 
 #[test]
-fn a_grown_node_takes_min_insync_replicas_from_its_file() {
+fn a_later_min_insync_replicas_in_the_file_applies() {
     simulate(5, async {
-        let mut cluster = TestCluster::builder().combined(1).start().await;
-        create(&cluster, &[1], &[]).await;
+        let mut cluster = TestCluster::builder().combined(1).options(&[("min.insync.replicas", "1")]).start().await;
         cluster.stop(1).await;
         cluster.set_options(1, &[("min.insync.replicas", "2")]);
         cluster.restart(1).await;
-        let overridden = report(&cluster, 1).await.overridden.remove(0);
-        assert_eq!([overridden.name, overridden.in_file, overridden.in_effect], ["min.insync.replicas", "2", "1"]);
-        cluster.add_broker(&[("min.insync.replicas", "2")]).await;
-        cluster.wait_for("the value of the file", async || report(&cluster, 1).await.overridden.is_empty().then_some(())).await;
+        assert_eq!(report(&cluster, 1).await.overridden, []);
     });
 }

@@ -2,6 +2,7 @@
 
 mod compacted;
 mod comparison;
+mod defaults;
 mod deletion;
 mod disks;
 mod healthy;

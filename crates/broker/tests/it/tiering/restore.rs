@@ -190,6 +190,9 @@ fn a_backup_is_uploaded_again_if_an_object_is_lost_and_keeps_its_log_start() {
             lost.network().store().with_objects(|all| all.retain(|name, _| round == 1 || !name.ends_with(".log")));
         }
         lost.power_off(&[1, 2, 3]).await;
+        let rehearsal = builder().third_cluster().combined(3).start().await;
+        assert_eq!(restore_with(&rehearsal, |options| options.is_rehearsal = true).await, "");
+        assert_eq!(list_offset(&rehearsal, -2).await, Ok(2));
         let cluster = builder().second_cluster().combined(3).start().await;
         assert_eq!(restore(&cluster).await, None);
         cluster.wait_for("the log start", async || (list_offset(&cluster, -2).await == Ok(2)).then_some(())).await;

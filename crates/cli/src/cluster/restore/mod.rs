@@ -116,8 +116,8 @@ fn print_preview(preview: &Preview) {
     }
     for topic in &preview.options.paused_topics {
         println!(
-            "  {topic} has records that expire within a day, or have expired. Retention deletes none for a day after the restore; raise \
-             the topic's retention by then to keep them."
+            "  {topic} has records that expire within a day, or have expired. Its retention counts from the restore, and deletes \
+             none for at least a day."
         );
     }
     let unknown = positions::oldest(&preview.verification).filter(|oldest| oldest.point_ms.is_none());

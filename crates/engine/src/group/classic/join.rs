@@ -9,9 +9,11 @@ use super::{ClassicGroup, State};
 use crate::group::cause::Cause;
 use crate::group::names::NAME_MAX;
 use crate::group::records::Record;
+use crate::group::subscription;
 use crate::group::timers::{Session, Timer};
 use crate::group::turn::Turn;
 use crate::group::{InstanceId, Join, MemberId, Reply};
+use crate::metadata::Image;
 
 /// A new member that waits is given up after this long, whatever its session timeout: it cannot send heartbeats yet, and a client
 /// that went away meanwhile cannot be told from one that waits. Kafka's number.
@@ -226,6 +228,20 @@ impl ClassicGroup {
         }
         self.note_rejoin(id);
         self.rebalance(turn, cause, id);
+    }
+
+    /// Starts a rebalance before a static member returns whose topics have changed or grown. It would not notice that its old assignment
+    /// lacks partitions.
+    pub(in crate::group) fn rebalance_if_outdated(&mut self, turn: &mut Turn<'_>, ask: &Join, image: &Image) {
+        let returns = ask.member.is_none() && self.state == State::Stable && self.is_consumer();
+        let Some(id) = ask.instance.as_ref().filter(|_| returns).and_then(|instance| self.instances.get(instance)).cloned() else { return };
+        let Some(protocol) = ask.protocols.iter().find(|protocol| Some(&protocol.name) == self.protocol.as_ref()) else { return };
+        let Some((member, topics)) = self.members.get(&id).zip(subscription::topics(&protocol.metadata)) else { return };
+        let has_changed = subscription::topics(self.metadata_of(member)).is_some_and(|former| former != topics);
+        let grown_at = topics.iter().filter_map(|name| image.topic(name.as_str())?.partitions.last()?.1.added_at).max();
+        if has_changed || grown_at > self.changed_at {
+            self.rebalance(turn, Cause::SubscriptionChanged, &id);
+        }
     }
 
     /// A static member came back under a new id: it takes the place of its former life, and of what was assigned to it (KIP-345).

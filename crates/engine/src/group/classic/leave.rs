@@ -5,10 +5,14 @@ use super::member::MembershipError;
 use super::sync::SyncError;
 use super::{ClassicGroup, State};
 use crate::group::cause::Cause;
+use crate::group::records::{StoredGroup, StoredMember};
 use crate::group::request::Leaver;
 use crate::group::timers::Timer;
 use crate::group::turn::Turn;
 use crate::group::{InstanceId, MemberId, Reply};
+
+/// A larger group stores only the first departure of a rebalance, because each record has all of its members.
+const STORED_AT_EACH_DEPARTURE_MAX: usize = 100;
 
 /// How one of those that were to leave fared. The ids are those that were asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +52,23 @@ impl ClassicGroup {
             self.after_removal(turn, Cause::MemberLeft);
         }
         Ok(left)
+    }
+
+    /// `stored` without the members that have gone during this rebalance, so that the next coordinator does not wait for them.
+    ///
+    /// It has no leader, so that coordinator rebalances too. `None` if there is nothing to store.
+    pub(in crate::group) fn without_departed(&self, stored: &StoredGroup) -> Option<StoredGroup> {
+        let is_costly = stored.leader.is_none() && stored.members.len() > STORED_AT_EACH_DEPARTURE_MAX;
+        let stays = |member: &StoredMember| {
+            self.members.contains_key(&member.id) || member.instance.as_ref().is_some_and(|instance| self.instances.contains_key(instance))
+        };
+        if self.state == State::Stable || is_costly || stored.members.iter().all(stays) {
+            return None;
+        }
+        let members: Vec<StoredMember> = stored.members.iter().filter(|member| stays(member)).cloned().collect();
+        let protocol = stored.protocol.clone().filter(|_| !members.is_empty());
+        let (protocol_type, generation) = (stored.protocol_type.clone(), stored.generation);
+        Some(StoredGroup { protocol_type, generation, protocol, leader: None, changed_at: self.changed_at, members })
     }
 
     fn leave_one(&mut self, turn: &mut Turn<'_>, asked: &Leaver) -> Result<(), MembershipError> {

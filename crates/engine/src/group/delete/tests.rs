@@ -145,6 +145,7 @@ fn what_a_transaction_commits_for_a_deleted_topic_goes_too() {
     let mut shell = Shell::new();
     let value = CommittedOffset {
         settled_partitions: 0,
+        is_lasting: false,
         offset: Offset(7),
         leader_epoch: LeaderEpoch::NONE,
         metadata: String::new(),

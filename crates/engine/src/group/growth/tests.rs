@@ -179,6 +179,31 @@ fn other_groups_other_growth_and_the_option_leave_added_partitions_without_an_of
 }
 
 #[test]
+fn a_group_that_assigns_partitions_gets_the_added_ones_if_it_has_committed_in_all_others() {
+    for (committed, expected) in [(3, None), (4, Some(&0))] {
+        let mut shell = Shell::new();
+        (0..committed).for_each(|index| drop(shell.commit(commit_at(index, 5)).unwrap()));
+        add_partition(&mut shell);
+        shell.ask(Request::PartitionsAdded);
+        assert_eq!((fetched(&shell).get(&4), stored(&shell).get(&4)), (expected, expected));
+    }
+}
+
+#[test]
+fn a_running_group_without_commits_gets_added_partitions_until_it_is_empty() {
+    let mut shell = Shell::new();
+    add_partition(&mut shell);
+    shell.ask(Request::PartitionsAdded);
+    let (member, _) = shell.join_as_new(first_join("a"));
+    add_partition(&mut shell);
+    shell.ask(Request::PartitionsAdded);
+    assert_eq!((fetched(&shell), stored(&shell)), ([(5, 0)].into(), BTreeMap::new()));
+    shell.leave(vec![leaver(&member)]).unwrap();
+    shell.join_as_new(first_join("a"));
+    assert_eq!(fetched(&shell), BTreeMap::new());
+}
+
+#[test]
 fn a_commit_with_a_retention_time_is_judged_by_its_time() {
     let with_retention = |index| CommitOffsets { retention: Some(Duration::from_secs(86_400)), ..commit_at(index, 5) };
     let mut shell = Shell::new();

@@ -226,7 +226,7 @@ impl Log {
             self.written = (self.active().base, 0);
         }
         self.recent.clear();
-        self.segments.drain(first..behind);
+        segment.arrived = self.segments.drain(first..behind).filter_map(|source| source.arrived).max();
         self.segments.insert(first, segment.clone());
         self.aborted.replace(segment.base..sources.last().map_or(segment.base, |last| last.end), txn_index);
         self.touched = true;

@@ -66,7 +66,7 @@ impl Tick<'_> {
         }
         // Cancelling deletes the new replicas, which may be needed for the minimum ISR or be all that is left.
         let (new, old): (Vec<BrokerId>, Vec<BrokerId>) = partition.isr.iter().partition(|id| partition.adding.contains(id));
-        let needed = image.min_insync_replicas(&change.topic, partition, &self.metadata.options.settings).max(2);
+        let needed = image.min_isr(&change.topic, &self.metadata.options.settings).effective(partition).max(2);
         if partition.leader.is_none() || (!new.is_empty() && old.len() < needed) {
             return None;
         }

@@ -130,14 +130,14 @@ impl Copying<'_> {
             return Ok(());
         }
         let (topic_id, count) = (self.topic_id(source), self.affordable(source.leader_epochs.len()));
-        let wanted = source.replication_factor.max(self.metadata.options.default_replication_factor.unsigned_abs().into());
+        let wanted = source.replication_factor.max(self.metadata.default_replication_factor().unsigned_abs().into());
         let replication_factor = i16::try_from(wanted.min(self.image.brokers().count())).unwrap_or(i16::MAX);
         let policy = source.options.iter().flatten().filter(|option| option.name == "cleanup.policy");
         let configs = policy.map(|option| ConfigSetting { name: option.name.clone(), value: Some(option.value.clone()) }).collect();
         let ask =
             CreateTopic { name: source.name.clone(), topic_id, num_partitions: count, replication_factor, assignments: vec![], configs };
         let ask = tiered_by_default(&ask, &self.settings).unwrap_or(CreateTopic { configs: vec![], ..ask });
-        let ask = Metadata::with_default_durability(ask, &self.settings);
+        let ask = self.metadata.with_default_durability(ask, &self.settings);
         let created = self.metadata.create_topic(&self.image, &ask, &self.settings, self.placement_start(), self.budget);
         let (_, records) = created.map_err(|error| format!("it cannot be created: {error}"))?;
         let resource = stored::topic_resource(topic_id);

@@ -60,7 +60,7 @@ impl SharePartition {
     /// Releases the member's records without a back-off. Their deliveries count, so a record that crashes its consumers reaches the limit.
     pub fn on_session_closed(&mut self, member: &MemberId) {
         for (span, ticket) in self.unlock(member, Span::onward(Offset::ZERO)) {
-            if ticket.count >= self.config.delivery_limit {
+            if self.config.gives_up && ticket.count >= self.config.delivery_limit {
                 self.give_up(span, ticket, Cause::DeliveryLimit);
             } else {
                 self.change(span, DeliveryState::Available { count: ticket.count, not_before: Timestamp(0) }, ticket.key);
@@ -110,7 +110,7 @@ impl SharePartition {
     }
 
     fn on_failed_delivery(&mut self, now: Timestamp, span: Span, ticket: Ticket) {
-        if ticket.count >= self.config.delivery_limit {
+        if self.config.gives_up && ticket.count >= self.config.delivery_limit {
             return self.give_up(span, ticket, Cause::DeliveryLimit);
         }
         let backoff = self.config.backoff.saturating_mul(1 << (ticket.count - 1).clamp(0, 31)).min(self.config.backoff_max);

@@ -63,7 +63,7 @@ fn redundancy(view: &ClusterView) -> [Option<Finding>; 4] {
         });
         summary("topic", found, |topic| topic.name.clone())
     };
-    let set_min_isr = "`milena configs --alter --entity-type topics --entity-name TOPIC --add-config min.insync.replicas=2`";
+    let unset_min_isr = "`milena configs --alter --entity-type brokers --entity-default --delete-config min.insync.replicas`";
     let replicate = "`milena cluster rebalance --replication-factor 3`";
     [
         partitions(view, |topic, it| has_peers && topic.is_internal() && it.replicas.len() == 1).map(|found| {
@@ -72,7 +72,13 @@ fn redundancy(view: &ClusterView) -> [Option<Finding>; 4] {
         }),
         topics(&|_, replicas, min_isr| replicas >= 3 && min_isr == 1).map(|found| {
             let message = format!("min.insync.replicas is 1, so one replica alone can acknowledge acks=all writes: {found}");
-            Finding::warning("min_isr_one", message, format!("Run {set_min_isr}."))
+            Finding::warning(
+                "min_isr_one",
+                message,
+                format!(
+                    "To get the default of 2, remove the value from the topic, the controllers' files and the cluster: {unset_min_isr}."
+                ),
+            )
         }),
         topics(&|_, replicas, min_isr| replicas >= 2 && min_isr == replicas).map(|found| {
             let message = format!("min.insync.replicas equals the replica count, so acks=all writes fail when one replica stops: {found}");

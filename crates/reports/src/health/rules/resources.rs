@@ -11,7 +11,8 @@ const REPLICAS_NAMED: usize = 20;
 const DISK_WARNING_PERCENT: u128 = 90;
 const DAY_SECONDS: i64 = 86_400;
 const CERTIFICATE_WARNING_DAYS: i64 = 14;
-const FREE_SPACE: &str = "Enlarge the disk, or lower local.retention.ms of a tiered topic, which deletes nothing. For another topic, \
+const FREE_SPACE: &str = "If another disk has room, move partitions there with `milena reassign`, whose plan can name `log_dirs`. \
+    Otherwise enlarge the disk, or lower local.retention.ms of a tiered topic, which deletes nothing. For another topic, \
     lower retention.bytes or retention.ms with `milena configs --alter`, which deletes records and does not shrink a compacted topic. Change a \
     link's copy at its source. Delete a topic only if no application keeps its state in it.";
 

@@ -64,7 +64,7 @@ pub(crate) struct Arguments {
     /// Exit when no record has arrived for this long.
     #[arg(long, value_name = "MS")]
     timeout_ms: Option<i64>,
-    /// read_committed hides the records of open and aborted transactions.
+    /// read_uncommitted also shows the records of open and aborted transactions. It is the default of kafka-console-consumer.
     #[arg(long, value_name = "LEVEL", value_parser = ["read_uncommitted", "read_committed"])]
     isolation_level: Option<String>,
     /// A consumer option. May be repeated.
@@ -151,17 +151,18 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
             context.note(format!("The topic {topic} has a schema. Add --decode to print its values as JSON."));
         }
     }
-    let mut consumer = Consumer::new(settings.configure::<ConsumerConfig>(context).await?).map_err(setup)?;
+    let mut config = settings.configure::<ConsumerConfig>(context).await?;
+    if context.mode != Mode::Milena && settings.get("auto.offset.reset").is_none() {
+        config = config.auto_offset_reset(milena_client::OffsetReset::Latest);
+    }
+    let mut consumer = Consumer::new(config).map_err(setup)?;
     let mut is_missing = false;
     for topic in &arguments.topic {
         is_missing |= source::check_topic(&consumer, topic, &arguments, &bounds, context).await?;
     }
-    // JSON is the input of copies, which cannot tell an aborted record from a committed one.
-    let watches_transactions =
-        context.mode == Mode::Milena && matches!(formatter, Formatter::Json) && settings.get("isolation.level").is_none();
     let skips = arguments.skip_message_on_error;
     let filter = bounds.filter.take();
-    let mut printer = Printer { settings: &settings, formatter, decoder, filter, skips, watches_transactions, counts: Default::default() };
+    let mut printer = Printer { settings: &settings, formatter, decoder, filter, skips, counts: Default::default() };
     let consume = async {
         if is_missing && !context.unless_unread(source::await_topic(&mut consumer, &mut arguments, &settings, context.mode)).await?? {
             return Ok(());
@@ -228,6 +229,9 @@ fn settings(arguments: &mut Arguments, context: &mut Context) -> Result<Settings
     settings.set("group.id", arguments.group.as_ref());
     settings.set("auto.offset.reset", arguments.from_beginning.then_some("earliest"));
     settings.set("isolation.level", arguments.isolation_level.as_ref());
+    if context.mode != Mode::Milena {
+        settings.set_default("isolation.level", "read_uncommitted");
+    }
     settings.set_default("client.id", "console-consumer");
     Ok(settings)
 }

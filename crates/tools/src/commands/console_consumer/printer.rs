@@ -26,8 +26,6 @@ pub(super) struct Printer<'a> {
     pub(super) filter: Option<FieldFilter>,
     /// Whether a record that cannot be formatted is skipped.
     pub(super) skips: bool,
-    /// Whether the next record of a transaction causes a warning.
-    pub(super) watches_transactions: bool,
     pub(super) counts: Counts,
 }
 
@@ -121,9 +119,6 @@ impl Printer<'_> {
             if self.counts.processed >= limit {
                 outcome.0 = index;
                 break;
-            }
-            if record.is_transactional() && std::mem::take(&mut self.watches_transactions) {
-                context.warn("the output may include records of aborted transactions; --isolation-level read_committed hides them");
             }
             line.clear();
             let problem = match self.format_if_matching(record, &mut line) {

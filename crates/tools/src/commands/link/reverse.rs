@@ -90,6 +90,8 @@ impl Reverse {
         let mut options = LocalOptions::saved(&ended, source.admin(), &source_settings, context).await;
 
         if earlier.as_ref().is_none_or(|earlier| earlier.selection.topics == NO_TOPICS) {
+            let uncopied = ends_of(source.admin(), &uncopied_topics(source.admin(), &ended).await?).await?;
+            saving::print_commands(&flags, &ended, &uncopied, context);
             let topics = topics_to_delete(source.admin(), &admin, &ended).await?;
             let is_mutual = copies_settings_from(&admin, &ended.source_cluster_id).await?;
             if is_mutual {
@@ -197,6 +199,13 @@ async fn earlier_attempt(source: &Admin, own: &Admin, ended: &LinkStatus) -> Res
         }
         earlier => Ok(earlier),
     }
+}
+
+/// The source's topics that the link selects and has never copied.
+async fn uncopied_topics(source: &Admin, ended: &LinkStatus) -> Result<Vec<String>> {
+    let (linked, filter) = (linked_topics(ended)?, filter_of(ended)?);
+    let names = source.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name);
+    Ok(names.filter(|name| filter.selects(name) && !linked.contains(name)).collect())
 }
 
 /// The link's topics that the source still has. Fails if the new link would find another name taken.

@@ -21,7 +21,7 @@ impl Flags {
     /// The command that saves the committed records which the flags in `offsets` select. `redirection` is `>` or `>>`.
     pub(super) fn save_command(&self, partition: &TopicPartition, offsets: &str, redirection: &str) -> String {
         format!(
-            "  milena consume {} --partition {} {offsets} --isolation-level read_committed --output json{} {redirection} {partition}.jsonl",
+            "  milena consume {} --partition {} {offsets} --output json{} {redirection} {partition}.jsonl",
             partition.topic(),
             partition.partition(),
             self.source

@@ -10,8 +10,10 @@ use crate::failure::Result;
 pub(super) struct DeletedKeys {
     /// The keys of which this cluster has a record.
     known_here: HashSet<Vec<u8>>,
-    /// The other keys whose value in the source precedes the link's end, or was appended by an earlier run.
+    /// The other keys that have a value in the source, and had one that precedes the link's end, or was appended by an earlier run.
     pub(super) still_in_source: BTreeSet<Vec<u8>>,
+    /// The keys of which the source has only a value that never came here, if compaction there may have removed an earlier one.
+    pub(super) doubtful: BTreeSet<Vec<u8>>,
 }
 
 impl DeletedKeys {
@@ -22,7 +24,7 @@ impl DeletedKeys {
         while let records @ [_, ..] = &own.next(partition, &offsets).await?[..] {
             known_here.extend(records.iter().filter_map(|record| record.key()).map(<[u8]>::to_vec));
         }
-        Ok(Self { known_here, still_in_source: BTreeSet::new() })
+        Ok(Self { known_here, still_in_source: BTreeSet::new(), doubtful: BTreeSet::new() })
     }
 
     /// Reads the whole partition in the source. `is_shared` says whether this cluster has had the record at an offset too.
@@ -34,14 +36,24 @@ impl DeletedKeys {
         is_shared: impl Fn(i64) -> bool,
     ) -> Result<()> {
         let offsets = 0..end;
+        let (mut had_value_here, mut next, mut has_gap) = (HashSet::new(), 0, false);
         theirs.start(partition, &offsets)?;
         while let records @ [_, ..] = &theirs.next(partition, &offsets).await?[..] {
             for record in records {
+                has_gap |= record.offset() > next && is_shared(next);
+                next = record.offset() + 1;
                 let Some(key) = record.key().filter(|key| !self.is_known_here(key)) else { continue };
-                if record.value().is_some() && is_shared(record.offset()) {
+                match (is_shared(record.offset()), record.value()) {
+                    (true, Some(_)) => drop(had_value_here.insert(key.to_vec())),
+                    (true, None) => drop(had_value_here.remove(key)),
+                    (false, _) => {}
+                }
+                self.still_in_source.remove(key);
+                self.doubtful.remove(key);
+                if record.value().is_some() && had_value_here.contains(key) {
                     self.still_in_source.insert(key.to_vec());
-                } else {
-                    self.still_in_source.remove(key);
+                } else if record.value().is_some() && has_gap {
+                    self.doubtful.insert(key.to_vec());
                 }
             }
         }

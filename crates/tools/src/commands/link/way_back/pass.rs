@@ -142,6 +142,7 @@ impl Worker<'_> {
         let mut deleted = DeletedKeys::known_in(&tail.partition, tail.own.end, &mut self.own).await?;
         deleted.find_in_source(&tail.partition, tail.theirs.end, &mut self.theirs, is_shared).await?;
         tally.retain_foreign(|record| record.deletes.as_ref().is_none_or(|key| deleted.is_known_here(key)));
+        tally.doubtful_keys = std::mem::take(&mut deleted.doubtful);
         tally.missing += deleted.still_in_source.len() as u64;
         if self.copying.is_some() {
             for key in &deleted.still_in_source {

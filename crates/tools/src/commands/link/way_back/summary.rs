@@ -15,6 +15,7 @@ use crate::failure::{Result, rejected};
 use crate::table::Table;
 
 const BAR_INTERVAL: Duration = Duration::from_millis(200);
+const KEYS_LISTED_MAX: usize = 100;
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs `pass` with a progress bar on a terminal, and otherwise with a line now and then.
@@ -45,6 +46,15 @@ pub(super) fn table(context: &mut Context, tallies: &Tallies) {
         table.row(&[&rows[0].0.topic(), &missing, &rows.iter().map(|(_, tally)| tally.foreign.len()).sum::<usize>()]);
     }
     table.print(context);
+    for (partition, tally) in tallies.iter().filter(|(_, tally)| !tally.doubtful_keys.is_empty()) {
+        let keys = tally.doubtful_keys.iter().take(KEYS_LISTED_MAX).map(|key| format!("{:?}", String::from_utf8_lossy(key)));
+        context.warn(format_args!(
+            "in {partition}, the source keeps the lost values of {} that this cluster does not have, and compaction has removed the \
+             evidence of whether it deleted them: {}",
+            count(tally.doubtful_keys.len(), "key"),
+            join(keys, ", ")
+        ));
+    }
 }
 
 pub(super) fn records(tallies: &Tallies) -> String {

@@ -81,6 +81,8 @@ pub(super) struct Tally {
     pub(super) foreign: Vec<Entry>,
     /// The first of them that equals a record here, if the history does not show whether a run has appended it.
     pub(super) doubtful_offset: Option<i64>,
+    /// The keys that keep a value in the source although this cluster may have deleted them.
+    pub(super) doubtful_keys: BTreeSet<Vec<u8>>,
     /// As [`Progress::accepted`].
     accepted: Vec<[i64; 2]>,
     /// The offsets of the source's records that this pass has read, and that are not `foreign`.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use milena_client::TopicPartition;
 use milena_client::wire::Request;
 use milena_engine::metadata::Image;
-use milena_engine::types::{BrokerId, Monotonic, PartitionIndex};
+use milena_engine::types::{BrokerId, Monotonic, PartitionIndex, TopicId};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::fetch_response::FetchResponse;
@@ -16,15 +16,23 @@ use milena_reports::lag::{FETCH_VERSION, Search, fetch_until_decided};
 use milena_support::CollectByInsert;
 use tokio::sync::Mutex;
 
-use super::lags::PartitionKey;
 use crate::cluster::NodeContext;
+use crate::replica::partition::Partition;
 use crate::runtime::peer::Peer;
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const LIST_OFFSETS_VERSION: i16 = 6;
 
-pub(super) struct Leader<'a> {
+pub(crate) type PartitionKey = (TopicId, PartitionIndex);
+
+/// `None` where ListOffsets would report no offsets either.
+pub(crate) fn local_log(partition: &Partition) -> Option<Range<i64>> {
+    let start = partition.tiered_offsets().ok().filter(|_| !partition.is_high_watermark_stale())?.start;
+    Some(start.get()..partition.view().ok()?.high_watermark.get())
+}
+
+pub(crate) struct Leader<'a> {
     node: &'a NodeContext,
     image: &'a Image,
     peer: Mutex<Peer>,
@@ -34,19 +42,19 @@ pub(super) struct Leader<'a> {
 
 impl<'a> Leader<'a> {
     /// `None` if the broker has no address.
-    pub(super) fn new(node: &'a NodeContext, image: &'a Image, id: BrokerId, deadline: Monotonic) -> Option<Self> {
+    pub(crate) fn new(node: &'a NodeContext, image: &'a Image, id: BrokerId, deadline: Monotonic) -> Option<Self> {
         let peer = node.cluster.peer(id, node.cluster.peer_address(image, id)?, "group-lag");
         Some(Self { node, image, peer: Mutex::new(peer), deadline, has_denied: AtomicBool::new(false) })
     }
 
     /// The log start offset and the high watermark. `partitions` is sorted. Those with an error are left out.
-    pub(super) async fn logs(&self, partitions: &[PartitionKey]) -> BTreeMap<PartitionKey, Range<i64>> {
+    pub(crate) async fn logs(&self, partitions: &[PartitionKey]) -> BTreeMap<PartitionKey, Range<i64>> {
         let starts = self.offsets(partitions, EARLIEST).await;
         let ends = self.offsets(partitions, LATEST).await;
         ends.into_iter().filter_map(|(key, end)| Some((key, *starts.get(&key)?..end))).collect_by_insert()
     }
 
-    pub(super) async fn search(&self, searches: Vec<(PartitionKey, &mut Search)>) {
+    pub(crate) async fn search(&self, searches: Vec<(PartitionKey, &mut Search)>) {
         let name = |(topic, index): PartitionKey| Some(TopicPartition::new(&*self.image.topic_by_id(topic)?.name, index.get()));
         let mut named: Vec<_> = searches.into_iter().filter_map(|(key, search)| Some((name(key)?, search))).collect();
         let searches = named.iter_mut().map(|(partition, search)| (&*partition, &mut **search)).collect();
@@ -54,7 +62,7 @@ impl<'a> Leader<'a> {
     }
 
     /// Whether it has refused this broker's user a topic.
-    pub(super) fn has_denied(&self) -> bool {
+    pub(crate) fn has_denied(&self) -> bool {
         self.has_denied.load(Ordering::Relaxed)
     }
 

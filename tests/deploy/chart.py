@@ -1,4 +1,5 @@
 """Installs and upgrades the Helm chart against a real API server."""
+import base64
 import json
 import os
 import shutil
@@ -34,7 +35,7 @@ def refuses(command: list[str | Path], mistakes: dict[str, str]) -> None:
 
 def values(work: Path) -> None:
     run(HELM, "lint", "--strict", CHART, "--set", "image.repository=milena")
-    template = [HELM, "template", "events", CHART, "--set", "image.repository=milena"]
+    template = [HELM, "template", "events", CHART, "--set", "image.repository=milena,security.enabled=false"]
     external = "external.enabled=true,protocols.external=SSL"
     refuses(template, {
         "image.repository=": "image.repository", "replicas=1": "controllers=1", "controllers=2": "controllers", "replica=3": "replica",
@@ -62,7 +63,7 @@ def values(work: Path) -> None:
         "serviceAccount.create=true": "kind: ServiceAccount\nmetadata:\n  name: events\n",
         "serviceAccount.create=true,rack.enabled=true": "serviceAccountName: events\n",
         "rack.enabled=true": "serviceAccountName: events-rack\n",
-        "networkPolicy.enabled=true": "kind: NetworkPolicy", "prune={User:shop-}": '"User:shop-"',
+        "prune={User:shop-}": '"User:shop-"',
         "certificate.enabled=true,certificate.issuerRef.name=ca": "secretName: events-tls",
         "users.billing.password.env=V,topicsJob.passwordSecrets={teams}": "/etc/milena-passwords/teams",
     }.items():
@@ -85,11 +86,15 @@ def values(work: Path) -> None:
 def upgrades(plane: ControlPlane, work: Path) -> None:
     """No pod runs here. The first installation is the previous release's."""
     helm = [HELM, "--kubeconfig", plane.kubeconfig]
-    # The restart Job would never end without a kubelet.
-    size = ["--set", "image.repository=milena,replicas=6,controllers=5,rollingRestart.enabled=false"]
-    run(*helm, "install", "big", RELEASED_CHART, *size)
-    upgrade = [*helm, "upgrade", "big", CHART]
-    refuses(upgrade, {"image.repository=milena,image.tag=new": "--reset-then-reuse-values"})
+    # A Job would never end without a kubelet.
+    flags = [*helm[1:], "--no-hooks"]
+    size = ["--set", "image.repository=milena,replicas=6,controllers=5"]
+    refuses([HELM, "install", "big", CHART, *flags, *size], {"protocols.client=SASL_SSL": "set protocols.internal"})
+    run(HELM, "install", "big", RELEASED_CHART, *flags, *size)
+    upgrade = [HELM, "upgrade", "big", CHART, *flags]
+    refuses([*upgrade, *size], {"image.tag=new": "security.enabled=false"})
+    refuses(upgrade, {"image.repository=milena,security.enabled=false": "--reset-then-reuse-values"})
+    size += ["--set", "security.enabled=false"]
     refuses([*upgrade, *size], MISTAKES)
     run(*upgrade, *size, "--set", "image.pullSecrets[0]=login,enabled=true")
     refuses([*upgrade, *size], MISTAKES | {"storage.size=200Gi": "--cascade=orphan"})
@@ -106,11 +111,10 @@ def upgrades(plane: ControlPlane, work: Path) -> None:
     dependencies = [{"name": "milena", "version": "*", "alias": alias, "condition": f"{alias}.enabled"} for alias in ("east", "west")]
     (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": dependencies}))
     both = ["--set", ",".join(f"{alias}.image.repository=milena,{alias}.fullnameOverride={alias}" for alias in ("east", "west"))]
-    # The restart Job would never end without a kubelet.
-    both += ["--set", "east.rollingRestart.enabled=false,west.rollingRestart.enabled=false"]
+    both += ["--no-hooks", "--set", "east.security.enabled=false,west.security.enabled=false"]
     run(*helm, "install", "shop", parent, *both, "--set", "west.enabled=false")
     check(plane.call("GET", f"{STATEFUL_SETS}/west") is None, "a disabled subchart is installed")
-    balanced = "west.external.enabled=true,west.protocols.external=SSL,west.external.type=LoadBalancer,west.external.hosts={a,b,c}"
+    balanced = "west.external.enabled=true,west.protocols.external=PLAINTEXT,west.external.type=LoadBalancer,west.external.hosts={a,b,c}"
     run(*helm, "upgrade", "shop", parent, *both, "--set", balanced)
     check(plane.call("GET", f"{CORE}/services/west-2-external")["spec"]["type"] == "LoadBalancer", "a broker has no load balancer")
     run(*helm, "uninstall", "shop")
@@ -152,9 +156,10 @@ def check_job_problems(plane: ControlPlane, work: Path, values: str) -> str:
 
 def upgrade_check(plane: ControlPlane, work: Path) -> None:
     """The Job refuses what the chart refuses, and passes before the first installation."""
-    size = "image.repository=milena,replicas=6,controllers=5,upgradeCheck.enabled=true,networkPolicy.enabled=true"
+    size = "image.repository=milena,replicas=6,controllers=5,security.enabled=false"
     helm = [HELM, "--kubeconfig", plane.kubeconfig]
     check(not check_job_problems(plane, work, size), "the Job refuses a first installation")
+    check("protocols.internal" in check_job_problems(plane, work, f"{size},protocols.client=SSL"), "the Job accepts an open listener")
     run(*helm, "install", "big", CHART, "--set", size)
     for harmless in ("image.tag=new", "replicas=7", "replicas=5,decommissioned={5}"):
         problems = check_job_problems(plane, work, f"{size},{harmless}")
@@ -183,7 +188,11 @@ def check_service_monitor(plane: ControlPlane, kubelet: Kubelet) -> None:
     selector = ",".join(map("=".join, monitor["selector"]["matchLabels"].items()))
     [service] = plane.call("GET", f"{CORE}/services?labelSelector={selector}")["items"]
     [port] = [port["port"] for port in service["spec"]["ports"] if port["name"] == monitor["endpoints"][0]["port"]]
-    check(all("milena_node_ready" in get(f"http://{name}:{port}/metrics") for name in kubelet.nodes()), "a node cannot be scraped")
+    login = monitor["endpoints"][0]["basicAuth"]
+    secret = plane.call("GET", f"{CORE}/secrets/{login['password']['name']}")["data"]
+    user = ":".join(base64.b64decode(secret[login[part]["key"]]).decode() for part in ("username", "password"))
+    for url in (f"http://{name}:{port}/metrics" for name in kubelet.nodes()):
+        check(get(url) is None and "milena_node_ready" in run("curl", "--silent", "--noproxy", "*", "--user", user, url), f"{url} differs")
 
 
 def running(plane: ControlPlane, work: Path) -> None:
@@ -196,7 +205,7 @@ def running(plane: ControlPlane, work: Path) -> None:
     on = {"enabled": True}
     (work / "values.json").write_text(json.dumps({
         "image": {"repository": "milena"}, "replicas": 4, "existingSecret": "options", "external": on, "rack": on, "serviceMonitor": on,
-        "protocols": {"client": "SASL_PLAINTEXT", "external": "SASL_PLAINTEXT"},
+        "protocols": {"client": "SASL_PLAINTEXT", "external": "SASL_PLAINTEXT", "internal": "PLAINTEXT"},
         "config": {"sasl.enabled.mechanisms": "PLAIN", "offsets.topic.num.partitions": 3},
         "console": on | {"config": {"sasl.mechanism": "PLAIN"}}, "rollingRestart": on | {"clientSecret": "login"},
         "topics": {"declared": {"partitions": 5, "retention.ms": 2592000000}},

@@ -165,8 +165,11 @@ class Kubelet(threading.Thread):
             return re.sub(r"\$\$|\$\((\w+)\)", lambda found: environment.get(found[1], found[0]) if found[1] else "$", text)
 
         for row in specification.get("env", []):
-            value = row.get("value", "")
-            environment[row["name"]] = fields[row["valueFrom"]["fieldRef"]["fieldPath"]] if "valueFrom" in row else expand(value)
+            source = row.get("valueFrom", {})
+            if key := source.get("secretKeyRef"):
+                environment[row["name"]] = self.secret(key["name"])[key["key"]]
+            else:
+                environment[row["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else expand(row.get("value", ""))
         host_name = f"{spec['hostname']}.{spec['subdomain']}.{NAMESPACE}.svc.cluster.local" if "subdomain" in spec else metadata["name"]
         command = [expand(word) for word in specification.get("command", ENTRYPOINT) + specification.get("args", [])]
         mounts = {mount["mountPath"]: volumes[mount["name"]] for mount in specification["volumeMounts"]}

@@ -147,11 +147,13 @@ def overlap_and_seek(node: Node) -> None:
     instance = http.instance("o", "a", "o")
     assert instance.values() == ["old"]
     with ThreadPoolExecutor() as pool:
-        fetches = [pool.submit(instance.values, "timeout=30000&max_bytes=1") for _ in range(2)]
-        time.sleep(1)
+        abandoned = pool.submit(instance.values, "timeout=30000")
+        time.sleep(0.5)
+        live = pool.submit(instance.values, "timeout=30000")
+        assert abandoned.result(10) == [], "a fetch that a newer one has replaced keeps waiting"
         http.produce("o", "a", "b").expect()
-        assert sorted(fetch.result()[0] for fetch in fetches) == ["a", "b"]
-    assert instance.committed("o") == 1, "a fetch has confirmed a response that was sent after its arrival"
+        assert live.result() == ["a", "b"]
+    assert instance.committed("o") == 1
 
     # A caller who has lost a response seeks back, and the next fetch must not commit that response.
     instance.call("POST", "/positions", {"offsets": [{"topic": "o", "partition": 0, "offset": 1}]}).expect(204)

@@ -14,11 +14,11 @@ def migration(site: Site) -> None:
 
 
 def canonical_keys(node: Node) -> None:
-    _, canonical = standalone(node.site, node.bootstrap, "-X", "http.proxy.json.keys=canonical")
-    cluster = canonical.call("GET", "/v3/clusters").expect()["data"][0]["cluster_id"]
+    _, verbatim = standalone(node.site, node.bootstrap, "-X", "http.proxy.json.keys=verbatim")
+    cluster = verbatim.call("GET", "/v3/clusters").expect()["data"][0]["cluster_id"]
     escaped = rb'"Z\u00fcrich\/R\u0026D\u002B"'
     data = b'{"type":"JSON","data":%b}' % escaped
-    for proxy in (node.http, canonical):
+    for proxy in (verbatim, node.http):
         proxy.call("POST", "/topics/keys", b'{"records":[{"key":%b,"value":%b}]}' % (escaped, escaped), media("json")).expect()
         record = b'{"key":%b,"value":%b}' % (data, data)
         proxy.call("POST", f"/v3/clusters/{cluster}/topics/keys/records", record, "application/json").expect()

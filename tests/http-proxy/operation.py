@@ -90,9 +90,11 @@ def outage(site: Site) -> None:
     assigned = proxy.instance("h", "a")
     assigned.call("POST", "/assignments", {"partitions": [{"topic": "t", "partition": 0}]}).expect(204)
     assert member.values() == assigned.values() == [1] and member.values("timeout=0") == []
+    proxy.call("GET", "/health").expect()
     node.process.kill()
     node.process.wait()
     time.sleep(2)
+    until("an unhealthy proxy", lambda: proxy.call("GET", "/health").status == 503)
     late = proxy.instance("late", "a", "t")
     with ThreadPoolExecutor(4) as pool:
         calls = [pool.submit(instance.fetch, "timeout=0") for instance in (member, assigned, late)]
@@ -100,6 +102,7 @@ def outage(site: Site) -> None:
             call.result().expect(503, 50003)
     node.start()
     until("an empty fetch", lambda: assigned.fetch("timeout=0").text == "[]")
+    until("a healthy proxy", lambda: proxy.call("GET", "/health").status == 200)
 
 
 def stopping(site: Site) -> None:

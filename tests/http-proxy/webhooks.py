@@ -19,7 +19,7 @@ def signature(body: bytes) -> str:
 
 
 def webhooks(site: Site) -> None:
-    node = Node(site, {"http.proxy.webhook.excluded.headers": "X-Own, x_other"})
+    node = Node(site, {"http.proxy.webhook.excluded.headers": "X-Own, x_other", "http.proxy.webhook.headers": "X-Tenant"})
     signed_bodies(node)
     keys(node)
     refusals(node)
@@ -27,8 +27,8 @@ def webhooks(site: Site) -> None:
 
 
 def signed_bodies(node: Node) -> None:
-    names = "Authorization Proxy-Authorization Cookie X-Api-Key X-Gitlab-Token Keep-Alive TE X-Own X-Other X-Hop".split()
-    hidden = dict.fromkeys(names, "hidden") | {"Connection": "close, X-Hop"}
+    names = "Authorization Proxy-Authorization Cookie X-Api-Key X-Gitlab-Token Keep-Alive TE X-Own X-Other X-Hop X-Original-URI".split()
+    hidden = dict.fromkeys(names, "hidden") | {"Connection": "close, X-Hop", "X-Tenant": "shown"}
     bodies = [(PLAIN, "identity", EVENT), (FORM, "identity", b"text=a+b%21&x=")]
     bodies += [(PLAIN, "gzip", gzip.compress(EVENT)), ("", "identity", b"")]
     for offset, (kind, encoding, body) in enumerate(bodies):
@@ -39,7 +39,7 @@ def signed_bodies(node: Node) -> None:
         value = base64.b64decode(record["value"])
         headers = {it["key"]: base64.b64decode(it["value"]).decode() for it in record["headers"]}
         assert value == body and headers["x-signature"] == signature(value) and headers["content-type"] == kind
-        assert set(headers) == {"host", "accept-encoding", "content-length", "content-type", "content-encoding", "x-signature"}, headers
+        assert set(headers) == {"content-length", "content-type", "content-encoding", "x-signature", "x-tenant"}, headers
 
 
 def keys(node: Node) -> None:
@@ -113,4 +113,4 @@ def alertmanager(site: Site) -> None:
             node.start()
     until("every alert", lambda: set(node.tool("consume alerts --to-end --fields key")) == set(names))
     records = node.tool("consume alerts --to-end --output json")
-    assert len(records) == len(names) and all("Alertmanager/" in it and "hidden" not in it for it in records), records
+    assert len(records) == len(names) and all("application/json" in it and "hidden" not in it for it in records), records

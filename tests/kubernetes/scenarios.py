@@ -19,6 +19,7 @@ from workload import Requests, Workload
 
 PAGE = (REPOSITORY / "docs/manual/kubernetes.md").read_text()
 NODES = "--selector app.kubernetes.io/name=milena"
+PLAIN = "security: {enabled: false}"
 UPGRADE = "helm upgrade events deploy/helm/milena --values values.yaml"
 
 
@@ -99,6 +100,10 @@ def secured(space: Namespace) -> None:
     space.run_page("docker build")
     with Workload(space.login()) as workload:
         workload.verify("the secured installation")
+        curl = f"curl --silent --cacert ca.crt --output /dev/null --write-out '%{{http_code}}' https://events-0.events-nodes.{space.name}"
+        curl += ".svc.cluster.local:9404/metrics"
+        password = "$(kubectl get secret events-metrics --output 'jsonpath={.data.password}' | base64 --decode)"
+        check((space.run(curl), space.run(f"{curl} --user prometheus:{password}")) == ("401", "200"), "the metrics have another login")
         host = space.pods()[1]["spec"]["nodeName"]
         space.run(f"kubectl drain {host} --ignore-daemonsets --pod-selector app.kubernetes.io/name=milena --timeout 5m")
         workload.verify("a drain")
@@ -118,9 +123,8 @@ def services(space: Namespace) -> None:
     """A plain cluster is secured and gets the HTTP services. They keep responding through an upgrade and a rollback."""
     space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}", "registry: {enabled: true}")
     space.add_values("httpProxy: {enabled: true}", "console: {enabled: true}")
-    space.run("helm install events deploy/helm/milena --values values.yaml")
+    space.run("helm install events deploy/helm/milena --values values.yaml --set security.enabled=false")
     space.run("echo plain | kubectl exec --stdin events-0 -- milena produce orders")
-    space.add_values("security: {enabled: true}")
     check("helm uninstall events" in space.attempt(UPGRADE).stderr, "a running plain cluster is not refused")
     rendered = "helm template events deploy/helm/milena --values values.yaml --show-only templates/secrets.yaml"
     rendered += f" --namespace {space.name}"
@@ -156,7 +160,7 @@ def services(space: Namespace) -> None:
 
 def renewal(space: Namespace) -> None:
     """The Secrets survive a reinstallation, and can be replaced in a running cluster."""
-    space.add_values("image: {repository: local/milena}", "security: {enabled: true}", "topics: {orders: {partitions: 6}}")
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
     space.run("helm install events deploy/helm/milena --values values.yaml")
     secrets = space.secrets()
     space.run_page("helm uninstall")
@@ -181,6 +185,8 @@ def previous(space: Namespace) -> None:
     identity = "kubectl get pvc --output 'jsonpath={.items[*].spec.volumeName}'; kubectl exec events-0 -- printenv CLUSTER_ID"
     before, pods = space.run(identity), space.pod_ids()
     with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
+        check("security.enabled=false" in space.attempt(UPGRADE).stderr, "a plain installation is not refused")
+        space.add_values(PLAIN)
         notes = space.run(f"{UPGRADE} --set rollingRestart.enabled=false")
         check("No pod was restarted" in notes and space.pod_ids() == pods, "the Job cannot be disabled")
         notes = space.run(UPGRADE)
@@ -196,8 +202,9 @@ def previous(space: Namespace) -> None:
 def obstacles(space: Namespace) -> None:
     """A new installation has the Job by default. It stops at the first crashing pod, and at a partition with one replica."""
     space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}, logs: {partitions: 1, retention.ms: 2d}}")
+    space.add_values(PLAIN)
     space.run("helm install events deploy/helm/milena --values values.yaml")
-    space.fails(rf"{UPGRADE} --set 'topics.logs.retention\.ms=1d'", "topics", "topicsJob.confirm=true")
+    space.fails(rf"{UPGRADE} --set 'topics.logs.retention\.ms=1d'", "restart", "topicsJob.confirm=true")
     with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
         pods = space.pod_ids()
         topics = r"'topics.logs.retention\.ms=1d,topics.logs.partitions=2,topicsJob.confirm=true'"
@@ -217,7 +224,7 @@ def obstacles(space: Namespace) -> None:
 def full_disks(space: Namespace, *values: str, ready: int = 0) -> None:
     """New clients get in while the disks are full, and a lower retention frees them."""
     space.add_values("image: {repository: local/milena}", "storage: {className: small}", "config: {milena.journal.bytes: 67108864}")
-    space.add_values("topics: {orders: {partitions: 6}, logs: {partitions: 3, segment.bytes: 16777216}}", *values)
+    space.add_values("topics: {orders: {partitions: 6}, logs: {partitions: 3, segment.bytes: 16777216}}", PLAIN, *values)
     space.add_values("extraEnv: [{name: MILENA_LOG_RETENTION_CHECK_INTERVAL_MS, value: '5000'}]")
     space.run("helm install events deploy/helm/milena --values values.yaml")
     space.await_ready()

@@ -27,12 +27,23 @@ pub async fn describe(admin: &Admin, broker: Option<i32>) -> Result<Option<Acces
     }
 }
 
-/// For each of `topics`, the operations that the caller could perform from `address`. The topics need not exist, and the broker records
-/// no denial. `None` from Kafka.
-pub async fn topic_operations(admin: &Admin, address: IpAddr, topics: &[String]) -> Result<Option<Vec<Vec<AclOperation>>>, Error> {
+/// The kinds of resource for which a broker decides from another address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ResourceKind {
+    Topic,
+    Group,
+}
+
+/// For each of `names`, the operations that the caller could perform from `address`. They need not exist, and the broker records no
+/// denial. `None` from Kafka.
+pub async fn operations_from(admin: &Admin, address: IpAddr, kind: ResourceKind, names: &[String]) -> Result<Option<Vec<Vec<AclOperation>>>, Error> {
     let known = |codes: Vec<i8>| codes.into_iter().filter_map(AclOperation::from_wire).collect();
-    match call_broker(admin, None, &Request::DescribeTopicAccess { address, topics: topics.to_vec() }).await {
-        Ok(Response::TopicAccess(codes)) if codes.len() == topics.len() => Ok(Some(codes.into_iter().map(known).collect())),
+    let request = match kind {
+        ResourceKind::Topic => Request::DescribeTopicAccess { address, topics: names.to_vec() },
+        ResourceKind::Group => Request::DescribeGroupAccess { address, groups: names.to_vec() },
+    };
+    match call_broker(admin, None, &request).await {
+        Ok(Response::TopicAccess(codes)) if codes.len() == names.len() => Ok(Some(codes.into_iter().map(known).collect())),
         Ok(_) => Err(Error::InvalidResponse),
         Err(Error::Unsupported) => Ok(None),
         Err(Error::Refused { code, .. }) if code == ErrorCode::InvalidRequest.code() => Ok(None),

@@ -48,6 +48,8 @@ pub(crate) fn service_properties_for(config: &BrokerConfig) -> anyhow::Result<Pr
     if let Some(first) = properties.get("sasl.mechanism").and_then(|enabled| enabled.split(',').next()).map(str::to_owned) {
         properties.set("sasl.mechanism", first);
     }
+    let gateways = milena_config::broker::HTTP_TRUSTED_GATEWAYS;
+    properties.set(gateways.row.name, config.settings.get(gateways));
     Ok(properties)
 }
 

@@ -126,6 +126,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         tell(warning);
     }
     risks.iter().for_each(|reason| tracing::warn!(reason, "configuration_warning"));
+    milena_os::process::exclude_other_users();
     match raise_open_files_limit() {
         Ok((_, limit)) if limit >= FEW_OPEN_FILES => {}
         Ok((_, limit)) => tracing::warn!(limit, hint = "raise `ulimit -n`", "open_files_limit_is_low"),
@@ -338,7 +339,9 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     during_start.abort();
     let server: Server = started?;
     server.broker().loggers.connect(logging);
+    let drain_registry = registry.as_ref().map(registry::Pending::drain);
     let registry = registry.and_then(|registry| start_registry(registry, &config, &server));
+    let drain_registry = drain_registry.filter(|_| registry.is_some());
     let console = console.and_then(|console| start_console(console, &config, &server));
     let http_proxy = http_proxy.and_then(|proxy| start_http_proxy(proxy, &config, &server));
     if disposable.is_enabled() {
@@ -376,6 +379,9 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     // The proxy's consumers leave their groups while the broker still answers.
     if let Some(proxy) = http_proxy {
         proxy.stop().await;
+    }
+    if let Some(drain) = drain_registry.filter(|_| !failed) {
+        drain.await;
     }
     let stopped = server.shutdown(deadline).await;
     match (failure, stopped) {
@@ -424,6 +430,8 @@ fn start_registry(registry: registry::Pending, config: &BrokerConfig, server: &S
 
 /// After a failure, the broker keeps running.
 fn start_http_proxy(proxy: http_proxy::Pending, config: &BrokerConfig, server: &Server) -> Option<http_proxy::Running> {
+    let broker = std::sync::Arc::downgrade(server.broker());
+    let proxy = proxy.healthy_while(move || broker.upgrade().is_some_and(|broker| broker.node.cluster.is_in_contact()));
     let started = proxy.start(&embedded::bootstrap_for(config, server.addresses()).unwrap_or_default());
     started.inspect_err(|error| tracing::error!(error = format!("{error:#}"), "http_proxy_start_failed")).ok()
 }

@@ -54,6 +54,16 @@ pub fn jaas_file_in(flags: &str) -> Option<&str> {
     Some(path.strip_prefix("file:").unwrap_or(path))
 }
 
+/// See [`Levels::check_client_trust`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "listener {listener} authenticates clients by certificate but has no trust store, so it would admit the certificates of every CA \
+     that this system trusts; set ssl.truststore.location to your own CA"
+)]
+pub struct NoTrustStore {
+    listener: String,
+}
+
 impl Levels {
     /// The security options that are set for `listener`, without their prefixes. One for the listener's `mechanism` overrides one for the
     /// listener, which overrides an unprefixed one.
@@ -73,12 +83,12 @@ impl Levels {
         options
     }
 
-    /// Whether `listener` admits the client certificates of every CA that the system trusts, because it has no trust store.
-    pub fn admits_system_cas(&self, listener: &str, protocol: SecurityProtocol) -> bool {
+    /// Fails if `listener` would admit the client certificates of every CA that the system trusts, because it has no trust store.
+    pub fn check_client_trust(&self, listener: &str, protocol: SecurityProtocol) -> Result<(), NoTrustStore> {
         let options = self.security_options(listener, None);
         let is_set = options.get(CLIENT_AUTH).is_some_and(|value| !["", "none"].contains(&value.trim().to_lowercase().as_str()));
         let applies = protocol.has_tls() && (!protocol.has_sasl() || self.prefixed_options(listener).contains_key(CLIENT_AUTH));
-        is_set && applies && !has_trust_store(&options)
+        if is_set && applies && !has_trust_store(&options) { Err(NoTrustStore { listener: listener.to_owned() }) } else { Ok(()) }
     }
 
     /// The properties themselves are added too, for the OAuth endpoints.

@@ -288,6 +288,7 @@ impl RegistryConverter {
         let id = id.map_err(about_subject)?;
         let target = self.client.schema(SchemaId::Id(id)).map_err(classified)?;
         self.check_format(&target, SchemaId::Id(id)).map_err(Error::failed)?;
+        target.check_writable().map_err(Error::failed)?;
         // Avro converts the units instead. A target without a Connect schema, such as a recursive one, was not derived from one.
         if !is_derived
             && self.format != Format::Avro

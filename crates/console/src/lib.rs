@@ -63,7 +63,16 @@ impl Console {
     /// others its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(listen, properties)?;
-        Ok(Self { port: Port::bind(listen)?, settings })
+        let port = Port::bind(listen)?;
+        if port.is_exposed() && !settings.needs_login() && settings.has_certificate {
+            let reason = format!(
+                "the console has no login without SASL, so everyone who reaches {} would act with its client certificate; listen on \
+                 127.0.0.1, and put a proxy with a login beside it",
+                port.address()
+            );
+            return Err(StartError::Option { option: "the console's address".to_owned(), reason });
+        }
+        Ok(Self { port, settings })
     }
 
     /// Checks `properties` as [`Console::bind`] does, without binding the port.

@@ -58,8 +58,13 @@ pub(crate) struct Settings {
     pub(crate) proto_files: Arc<ProtoFiles>,
     /// Replaces the embedded front end.
     pub(crate) assets: Option<PathBuf>,
+    /// Its clients present a certificate to the brokers.
+    pub(crate) has_certificate: bool,
     pub(crate) warnings: Vec<String>,
 }
+
+/// The options that give a client its key, under the names of Java and of librdkafka.
+const CLIENT_KEYS: [&str; 4] = ["ssl.keystore.location", "ssl.keystore.key", "ssl.key.location", "ssl.key.pem"];
 
 pub(crate) fn is_option(name: &str) -> bool {
     OPTIONS.contains(&name)
@@ -110,6 +115,8 @@ impl Settings {
             registry: Registry::load(properties)?,
             proto_files: Arc::new(ProtoFiles::load(properties)?),
             assets: options.get("console.assets.dir").map(PathBuf::from),
+            has_certificate: options.get("security.protocol").is_some_and(|protocol| protocol.eq_ignore_ascii_case("SSL"))
+                && CLIENT_KEYS.iter().any(|name| options.get(name).is_some()),
             warnings,
         };
         // Creating a client reads the trust store, so a wrong path fails now instead of at the first login. It does not connect.

@@ -4,6 +4,7 @@
 //! logged in before does not queue behind unknown credentials, and guessing is slowed for each user name alone.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -58,7 +59,7 @@ pub struct Caller {
 pub struct Logins<S> {
     connection: CallerConnection,
     open: Box<dyn Fn(Caller) -> S + Send + Sync>,
-    report_failure: fn(user: &str, error: &str),
+    report_failure: fn(user: &str, address: IpAddr, error: &str),
     /// The keys are hashed with a random seed before they are compared.
     attempts: Mutex<HashMap<Credentials, Arc<Attempt<S>>>>,
     /// The mechanism with which credentials last worked.
@@ -78,7 +79,7 @@ impl<S> Logins<S> {
         mut connection: CallerConnection,
         bootstrap_servers: &str,
         open: impl Fn(Caller) -> S + Send + Sync + 'static,
-        report_failure: fn(user: &str, error: &str),
+        report_failure: fn(user: &str, address: IpAddr, error: &str),
     ) -> Self {
         connection.client = connection.client.bootstrap_servers(bootstrap_servers);
         Self {
@@ -94,11 +95,11 @@ impl<S> Logins<S> {
     }
 
     /// `authorization` is the value of that header.
-    pub async fn authenticate(&self, authorization: Option<&str>) -> Result<Arc<S>> {
+    pub async fn authenticate(&self, authorization: Option<&str>, address: IpAddr) -> Result<Arc<S>> {
         let missing = "Send the user name and password of a cluster user with HTTP basic authentication, or a bearer token";
         let credentials = authorization.and_then(Credentials::parse).ok_or(LoginError::Refused(missing))?;
         let attempt = self.attempt(&credentials);
-        attempt.get_or_init(async || (self.log_in(&credentials).await, Instant::now())).await.0.clone()
+        attempt.get_or_init(async || (self.log_in(&credentials, address).await, Instant::now())).await.0.clone()
     }
 
     /// The attempt that is in progress or still valid, or else a new one.
@@ -124,7 +125,7 @@ impl<S> Logins<S> {
         attempt
     }
 
-    async fn log_in(&self, credentials: &Credentials) -> Result<Arc<S>> {
+    async fn log_in(&self, credentials: &Credentials, address: IpAddr) -> Result<Arc<S>> {
         let identity = credentials.identity();
         let proven = lock(&self.proven).get(credentials).copied();
         let mechanisms = match (credentials, proven) {
@@ -152,7 +153,7 @@ impl<S> Logins<S> {
             }
         }
         lock(&self.proven).remove(credentials);
-        (self.report_failure)(identity.name(), &first_error.unwrap_or_default());
+        (self.report_failure)(identity.name(), address, &first_error.unwrap_or_default());
         Err(LoginError::Refused(match credentials {
             Credentials::Password { .. } => "The user name or password is wrong",
             Credentials::Token(_) => "The cluster refused the token, or its listener lacks OAUTHBEARER",

@@ -62,6 +62,13 @@ impl Bodies {
         Ok(Received { bytes, _permit: permit })
     }
 
+    /// The result has at most `limit` bytes, which it reserves first.
+    pub(crate) async fn gunzip(&self, packed: Received, limit: u32) -> Result<Received> {
+        let mut permit = self.reserve(limit).await?;
+        let bytes = tokio::task::spawn_blocking(move || milena_gateway::gunzip(&packed.bytes, limit as usize)).await??;
+        Ok(Received { _permit: permit.split(bytes.len()), bytes })
+    }
+
     async fn reserve(&self, bytes: u32) -> Result<OwnedSemaphorePermit> {
         let reserved = timeout(TIMEOUT, Arc::clone(&self.0).acquire_many_owned(bytes)).await;
         reserved

@@ -1,14 +1,16 @@
 //! The clients through which each caller reaches the cluster and the schema registry.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, Producer, ProducerConfig};
-use milena_gateway::{Caller, Credentials, Identity, Logins};
+use milena_gateway::{Caller, Credentials, Fallback, Identity, Logins, Permissions};
 use tokio::sync::OnceCell;
 
+use crate::access::Access;
 use crate::failure::{Code, Result};
 use crate::schemas::Schemas;
 use crate::settings::{Settings, registry_client};
@@ -23,9 +25,14 @@ pub(crate) enum Callers {
     /// Without logins, all callers share the proxy's own clients.
     Anonymous(Arc<Clients>),
     LoggedIn {
-        logins: Box<Logins<Result<Arc<Clients>>>>,
+        logins: Box<Logins<Session>>,
         pool: Arc<Pool>,
     },
+}
+
+pub(crate) struct Session {
+    clients: Result<Arc<Clients>>,
+    permissions: Arc<Permissions>,
 }
 
 pub(crate) struct Clients {
@@ -58,16 +65,27 @@ impl Callers {
         };
         let pool = Arc::new(Pool { registry: settings.registry.clone(), entries: Mutex::default() });
         let shared = Arc::clone(&pool);
-        let report = |user: &str, error: &str| tracing::info!(?user, ?error, "http_proxy_login_failed");
-        let logins = Box::new(Logins::new(connection, bootstrap_servers, move |caller| shared.clients_of(caller), report));
+        let report = |user: &str, address: IpAddr, error: &str| tracing::info!(?user, %address, ?error, "http_proxy_login_failed");
+        let fallback = Fallback::new(|| tracing::warn!("http_proxy_client_address_ignored"));
+        let open = move |caller: Caller| {
+            let admin = caller.admin.clone();
+            let clients = shared.clients_of(caller);
+            // The pooled connection, so that the session keeps no second one open.
+            let admin = clients.as_ref().map_or(admin, |clients| clients.admin.clone());
+            Session { clients, permissions: Arc::new(Permissions::new(admin, Arc::clone(&fallback))) }
+        };
+        let logins = Box::new(Logins::new(connection, bootstrap_servers, open, report));
         Ok(Self::LoggedIn { logins, pool })
     }
 
-    /// `authorization` is the value of that header.
-    pub(crate) async fn authenticate(&self, authorization: Option<&str>) -> Result<Arc<Clients>> {
+    /// `authorization` is the value of that header, and `address` the caller's.
+    pub(crate) async fn authenticate(&self, authorization: Option<&str>, address: IpAddr) -> Result<(Arc<Clients>, Access)> {
         match self {
-            Self::Anonymous(clients) => Ok(Arc::clone(clients)),
-            Self::LoggedIn { logins, .. } => Box::pin(logins.authenticate(authorization)).await?.as_ref().clone(),
+            Self::Anonymous(clients) => Ok((Arc::clone(clients), Access { address, permissions: None })),
+            Self::LoggedIn { logins, .. } => {
+                let session = Box::pin(logins.authenticate(authorization, address)).await?;
+                Ok((session.clients.clone()?, Access { address, permissions: Some(Arc::clone(&session.permissions)) }))
+            }
         }
     }
 

@@ -133,6 +133,16 @@ impl From<milena_schema::Error> for Failure {
     }
 }
 
+impl From<milena_gateway::EncodingError> for Failure {
+    fn from(error: milena_gateway::EncodingError) -> Self {
+        match error {
+            milena_gateway::EncodingError::Unsupported => Code::UnsupportedMediaType.because(error),
+            milena_gateway::EncodingError::Malformed => Code::BadRequest.because(error),
+            milena_gateway::EncodingError::TooLarge(_) => Code::TooLarge.because(error),
+        }
+    }
+}
+
 impl From<LoginError> for Failure {
     fn from(error: LoginError) -> Self {
         let code = match error {

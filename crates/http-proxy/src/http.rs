@@ -13,6 +13,7 @@ use milena_support::Limiter;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
+use crate::access::Access;
 use crate::body::{self, Received};
 use crate::callers::Clients;
 use crate::failure::{Code, Failure, Result};
@@ -36,6 +37,7 @@ pub(crate) struct Call {
     pub(crate) accepted: Vec<Media>,
     pub(crate) body: Received,
     pub(crate) clients: Arc<Clients>,
+    pub(crate) access: Access,
     pub(crate) arrived: Instant,
 }
 
@@ -132,19 +134,22 @@ async fn handle(app: &Arc<App>, request: &Parts, body: &mut Body) -> Result<Repl
 async fn perform(app: &Arc<App>, operation: Operation, names: Names, request: &Parts, body: &mut Body) -> Result<Reply> {
     let arrived = Instant::now();
     let call = async {
-        let clients = app.callers.authenticate(text(request, header::AUTHORIZATION)).await?;
-        let is_compressed = text(request, header::CONTENT_ENCODING).is_some_and(|name| !name.eq_ignore_ascii_case("identity"));
-        if is_compressed && operation != Operation::Webhook {
-            return Err(
-                Code::UnsupportedMediaType.because("The proxy does not decompress requests; send the body without Content-Encoding")
-            );
+        let address = app.settings.gateways.caller(request).map_err(|error| Code::BadRequest.because(error))?;
+        let (clients, access) = app.callers.authenticate(text(request, header::AUTHORIZATION), address).await?;
+        if let Some(needed) = operation.on_topic() {
+            access.require_topic(&clients, needed, &names.topic).await?;
         }
-        let body = app.bodies.read(body, if operation.produces() { body::MAX_RECORDS_BYTES } else { body::MAX_COMMAND_BYTES }).await?;
+        // A webhook's record has the bytes that were signed.
+        let is_gzip = operation != Operation::Webhook && milena_gateway::is_gzip(request)?;
+        let limit = if operation.produces() { body::MAX_RECORDS_BYTES } else { body::MAX_COMMAND_BYTES };
+        let body = app.bodies.read(body, limit).await?;
+        let body = if is_gzip { app.bodies.gunzip(body, limit).await? } else { body };
         let query = request.uri.query().unwrap_or_default().to_owned();
-        Ok(Call { names, query, content_type: content_type(request), accepted: accepted(request), body, clients, arrived })
+        Ok(Call { names, query, content_type: content_type(request), accepted: accepted(request), body, clients, access, arrived })
     };
     match operation {
         Operation::Root => Ok(serde_json::json!({}).into()),
+        Operation::Health => app.health.check().await.map(|()| serde_json::json!({}).into()),
         Operation::Metrics => Ok(Reply::of_text(prometheus::CONTENT_TYPE, metrics::render(app))),
         Operation::OpenApi => Ok(Reply::of_text(PLAIN_JSON, route::OPENAPI)),
         Operation::Clusters => metadata::clusters(&call.await?.clients.admin, &base_url(app, request)).await,
@@ -172,10 +177,11 @@ fn accepted(request: &Parts) -> Vec<Media> {
 
 /// The start of the URLs in responses, without a trailing slash.
 fn base_url(app: &App, request: &Parts) -> String {
+    let scheme = app.settings.gateways.scheme(request).unwrap_or(app.settings.scheme());
     match (&app.settings.advertised_url, origin::host(request)) {
         (Some(url), _) => url.to_string().trim_end_matches('/').to_owned(),
-        (None, Some(host)) => format!("{}://{host}", app.settings.scheme()),
-        (None, None) => format!("{}://{}", app.settings.scheme(), app.address),
+        (None, Some(host)) => format!("{scheme}://{host}"),
+        (None, None) => format!("{scheme}://{}", app.address),
     }
 }
 

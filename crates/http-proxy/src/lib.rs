@@ -7,11 +7,13 @@
 //!
 //! Reading order: `route`, `http`, `callers`, `produce`, `consume`.
 
+mod access;
 mod body;
 mod callers;
 mod consume;
 mod failure;
 mod format;
+mod health;
 mod http;
 mod json;
 mod metadata;
@@ -36,6 +38,7 @@ use milena_support::lock;
 use self::body::Bodies;
 use self::callers::Callers;
 use self::consume::Instances;
+use self::health::{Health, NodeCheck};
 use self::metrics::Metrics;
 use self::settings::Settings;
 
@@ -46,6 +49,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct HttpProxy {
     port: Port,
     settings: Settings,
+    node_check: Option<NodeCheck>,
 }
 
 /// What all requests share.
@@ -53,6 +57,7 @@ struct App {
     settings: Settings,
     address: SocketAddr,
     callers: Callers,
+    health: Health,
     bodies: Bodies,
     instances: Arc<Instances>,
     metrics: Arc<Metrics>,
@@ -63,7 +68,13 @@ impl HttpProxy {
     /// that start with `http.proxy.client.`, and all others, configure its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(properties)?;
-        Ok(Self { port: Port::bind(listen)?, settings })
+        Ok(Self { port: Port::bind(listen)?, settings, node_check: None })
+    }
+
+    /// For a proxy in a broker's process: `/health` succeeds only while `is_healthy` returns `true`.
+    #[must_use]
+    pub fn healthy_while(self, is_healthy: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { node_check: Some(Box::new(is_healthy)), ..self }
     }
 
     /// Checks `properties` as [`HttpProxy::bind`] does, without binding a port.
@@ -83,8 +94,8 @@ impl HttpProxy {
         let is_exposed = self.port.is_exposed();
         if is_exposed && self.settings.login.is_none() {
             warnings.push(format!("the HTTP proxy has no login: anyone who can reach {address} can read and write topics"));
-        } else if is_exposed && self.settings.certificate.is_none() {
-            warnings.push(format!("passwords reach {address} unencrypted; set http.proxy.ssl.keystore.location or use a TLS proxy"));
+        } else if is_exposed && self.settings.certificate.is_none() && self.settings.gateways.is_empty() {
+            warnings.push(format!("passwords reach {address} unencrypted; set http.proxy.ssl.keystore.location or name your TLS gateway in http.trusted.gateways"));
         }
         warnings
     }
@@ -95,13 +106,14 @@ impl HttpProxy {
     where
         F: Future<Output = ()> + Send,
     {
-        let Self { port, settings } = self;
+        let Self { port, settings, node_check } = self;
+        let health = node_check.map_or_else(|| Health::Brokers(bootstrap_servers.to_owned()), Health::Node);
         let address = port.address();
         let socket = port.into_listener()?;
         let metrics = Arc::<Metrics>::default();
         let callers = Callers::new(&settings, bootstrap_servers)?;
         let instances = Arc::new(Instances::new(settings.consumers, Arc::clone(&metrics)));
-        let app = Arc::new(App { settings, address, callers, bodies: Bodies::default(), instances, metrics });
+        let app = Arc::new(App { settings, address, callers, health, bodies: Bodies::default(), instances, metrics });
         Ok(async move {
             let watching = async {
                 if let Some(certificate) = app.settings.certificate.clone() {

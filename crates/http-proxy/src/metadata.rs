@@ -1,7 +1,8 @@
 //! The routes that describe the cluster, its topics and their partitions.
 
 use milena_client::TopicPartition;
-use milena_client::admin::{Admin, ConfigResource, OffsetSpec, PartitionDescription, TopicDescription};
+use milena_client::admin::{AclOperation, Admin, ConfigResource, OffsetSpec, PartitionDescription, TopicDescription};
+use milena_gateway::ResourceKind;
 use serde_json::{Map, Value, json};
 
 use crate::failure::{Code, Failure, Result};
@@ -17,7 +18,11 @@ pub(crate) async fn describe(description: Description, call: &Call) -> Result<Re
     let index = call.names.partition.unwrap_or_default();
     let value = match description {
         Description::Brokers => json!({ "brokers": Vec::from_iter(admin.describe_cluster().await?.nodes.iter().map(|node| node.id)) }),
-        Description::Topics => admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect(),
+        Description::Topics => {
+            let names: Vec<String> = admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
+            let visible = call.access.granted((ResourceKind::Topic, AclOperation::Describe), names.iter().cloned().collect()).await?;
+            names.into_iter().filter(|name| visible.contains(name)).collect()
+        }
         Description::Topic => {
             let partitions = partitions(&topic(admin, name).await?);
             json!({ "name": name, "configs": configs(admin, name).await?, "partitions": partitions })

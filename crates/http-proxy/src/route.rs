@@ -1,5 +1,6 @@
 //! The table of routes.
 
+use milena_client::admin::AclOperation;
 use percent_encoding::percent_decode_str;
 
 use crate::failure::{Code, Result};
@@ -9,6 +10,7 @@ pub(crate) const OPENAPI: &str = include_str!("../openapi.json");
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
     Root,
+    Health,
     Metrics,
     OpenApi,
     Clusters,
@@ -50,10 +52,19 @@ impl Operation {
     pub(crate) fn produces(self) -> bool {
         matches!(self, Self::Produce | Self::ProduceV3 | Self::Webhook)
     }
+
+    /// What it needs on the topic in its path.
+    pub(crate) fn on_topic(self) -> Option<AclOperation> {
+        match self {
+            Self::Describe(Description::Topic) => Some(AclOperation::DescribeConfigs),
+            Self::Describe(Description::Partitions | Description::Partition | Description::Offsets) => Some(AclOperation::Describe),
+            _ => self.produces().then_some(AclOperation::Write),
+        }
+    }
 }
 
 #[rustfmt::skip]
-const ROUTES: [(&str, &str, Operation); 29] = {
+const ROUTES: [(&str, &str, Operation); 31] = {
     use Description as D;
     use InstanceOperation as I;
     use Operation::*;
@@ -85,6 +96,8 @@ const ROUTES: [(&str, &str, Operation); 29] = {
         ("GET", "/", Root),
         ("HEAD", "/", Root),
         ("OPTIONS", "/", Root),
+        ("GET", "/health", Health),
+        ("HEAD", "/health", Health),
         ("GET", "/metrics", Metrics),
         ("GET", "/openapi.json", OpenApi),
     ]

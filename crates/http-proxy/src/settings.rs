@@ -8,13 +8,13 @@ use milena_client::admin::Admin;
 use milena_client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_gateway::{CallerConnection, Certificate, Security};
+use milena_gateway::{TRUSTED_GATEWAYS, TrustedGateways, CallerConnection, Certificate, Security};
 use milena_schema::client::RegistryClient;
 use milena_security::Options;
 
 use crate::StartError;
 use crate::json::Strings;
-use crate::produce::ExcludedHeaders;
+use crate::produce::StoredHeaders;
 
 const PREFIX: &str = "http.proxy.";
 const ADVERTISED_URL: &str = "http.proxy.advertised.url";
@@ -23,11 +23,12 @@ const COMMIT_OFFSET: &str = "http.proxy.commit.offset";
 const CONSUMER_TIMEOUT: &str = "http.proxy.consumer.timeout.ms";
 pub(crate) const MAX_CONSUMERS: &str = "http.proxy.max.consumers";
 const JSON_KEYS: &str = "http.proxy.json.keys";
+const ADDED_HEADERS: &str = "http.proxy.webhook.headers";
 const EXCLUDED_HEADERS: &str = "http.proxy.webhook.excluded.headers";
 /// This client property is the default for new instances. The consumers themselves never commit automatically.
 const AUTO_COMMIT: &str = "enable.auto.commit";
-const OPTIONS: [&str; 8] =
-    ["http.proxy.listener", ADVERTISED_URL, AUTHENTICATION, COMMIT_OFFSET, CONSUMER_TIMEOUT, MAX_CONSUMERS, JSON_KEYS, EXCLUDED_HEADERS];
+const OPTIONS: [&str; 9] =
+    ["http.proxy.listener", ADVERTISED_URL, AUTHENTICATION, COMMIT_OFFSET, CONSUMER_TIMEOUT, MAX_CONSUMERS, JSON_KEYS, ADDED_HEADERS, EXCLUDED_HEADERS];
 
 /// Where the proxy's clients differ from Kafka's defaults. A caller waits for each response, and one process has many consumers.
 const CLIENT_DEFAULTS: [(&str, &str); 9] = [
@@ -62,7 +63,8 @@ pub(crate) struct Settings {
     pub(crate) advertised_url: Option<Uri>,
     pub(crate) consumers: ConsumerSettings,
     pub(crate) json_keys: Strings,
-    pub(crate) excluded_headers: ExcludedHeaders,
+    pub(crate) stored_headers: StoredHeaders,
+    pub(crate) gateways: TrustedGateways,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -105,6 +107,7 @@ impl Settings {
             registry_client(&registry, None).map_err(|error| invalid("the schema registry's client", error))?;
         }
         let certificate = (tls != Options::default()).then(|| Certificate::load(tls)).transpose();
+        let headers = |option| StoredHeaders::names(options.get(option).unwrap_or_default()).map_err(|reason| invalid(option, reason));
         let settings = Self {
             client: connection.iter().try_fold(ClientConfig::default(), |client, (name, value)| client.set(name, value))?,
             login: login(options.get(AUTHENTICATION), &connection)?,
@@ -113,8 +116,8 @@ impl Settings {
             advertised_url: options.get(ADVERTISED_URL).map(url).transpose()?,
             consumers: consumer_settings(&options, &connection)?,
             json_keys: json_keys(&options)?,
-            excluded_headers: ExcludedHeaders::parse(options.get(EXCLUDED_HEADERS).unwrap_or_default())
-                .map_err(|reason| invalid(EXCLUDED_HEADERS, reason))?,
+            stored_headers: StoredHeaders { added: headers(ADDED_HEADERS)?, excluded: headers(EXCLUDED_HEADERS)? },
+            gateways: TrustedGateways::parse(options.get(TRUSTED_GATEWAYS))?,
         };
         settings.try_clients().map_err(|error| invalid("http.proxy.client.*", error))?;
         Ok(settings)
@@ -153,7 +156,7 @@ pub(crate) fn registry_client(options: &[(String, String)], login: Option<(&str,
 fn split(properties: &Properties) -> Result<Parts, StartError> {
     let mut parts = Parts::default();
     let mut client = Properties::default();
-    properties.iter().filter(|(name, _)| !name.starts_with(PREFIX)).for_each(|(name, value)| client.set(name, value));
+    properties.iter().filter(|(name, _)| !name.starts_with(PREFIX) && *name != TRUSTED_GATEWAYS).for_each(|(name, value)| client.set(name, value));
     for (name, value) in properties.iter().filter(|(name, _)| name.starts_with(PREFIX) && !OPTIONS.contains(name)) {
         match (name.strip_prefix("http.proxy.client."), name.strip_prefix("http.proxy.ssl.")) {
             (Some(option), _) => client.set(option, value),
@@ -201,8 +204,8 @@ fn login(authentication: Option<&str>, connection: &Properties) -> Result<Option
 
 fn json_keys(options: &Options) -> Result<Strings, StartError> {
     match options.get(JSON_KEYS).map(str::to_ascii_lowercase).as_deref() {
-        Some("verbatim") | None => Ok(Strings::Verbatim),
-        Some("canonical") => Ok(Strings::Canonical),
+        Some("verbatim") => Ok(Strings::Verbatim),
+        Some("canonical") | None => Ok(Strings::Canonical),
         Some(_) => Err(invalid(JSON_KEYS, "expected verbatim or canonical")),
     }
 }

@@ -101,10 +101,11 @@ impl Disk {
         absolute.components().collect()
     }
 
-    /// Makes `path` and whatever of its parents is missing. Nothing happens if it is there.
+    /// Makes `path` and whatever of its parents is missing. Nothing happens if it is there. Other users get no access to a new one.
     pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        use std::os::unix::fs::DirBuilderExt;
         match self {
-            Self::Real => self.spending_ballast(|| std::fs::create_dir_all(path)),
+            Self::Real => self.spending_ballast(|| std::fs::DirBuilder::new().recursive(true).mode(0o770).create(path)),
             Self::Sim(disk) => disk.create_dir_all(path),
         }
     }

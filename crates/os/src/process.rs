@@ -127,6 +127,13 @@ pub fn keep_code_in_use() -> io::Result<(u64, u64)> {
     Ok((kept as u64, all as u64))
 }
 
+/// Keeps other users out of every file and directory that this process creates from now on, also through a library.
+pub fn exclude_other_users() {
+    use rustix::fs::Mode;
+    let inherited = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(inherited | Mode::RWXO);
+}
+
 /// Raises the number of files this process may have open to what it is allowed to ask for. Returns (before, after).
 pub fn raise_open_files_limit() -> io::Result<(u64, u64)> {
     let found = getrlimit(Resource::Nofile);

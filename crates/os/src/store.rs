@@ -64,6 +64,9 @@ pub enum StoreError {
     NotFound(String),
     #[error("object {0} exists")]
     Exists(String),
+    /// The credentials are wrong or lack a permission, so a repetition would not help.
+    #[error("{0}")]
+    Denied(String),
     #[error("{0}")]
     Failed(String),
 }
@@ -195,7 +198,9 @@ impl Store {
         loop {
             let result = self.attempt(name, request.clone()).await;
             let now = self.clock.monotonic();
-            if !matches!(result, Err(StoreError::Failed(_))) {
+            if let Err(StoreError::Denied(reason)) = result {
+                return Err(StoreError::Failed(reason));
+            } else if !matches!(result, Err(StoreError::Failed(_))) {
                 self.responsive_until.store(millis(now + RESPONSE_COUNTS_FOR), Ordering::Relaxed);
                 return result;
             }

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use milena_gateway::{Permissions, ResourceKind};
 use milena_client::admin::AclOperation;
 
 use crate::certificate_login::Grants;
-use crate::cluster_login::ClusterLogin;
 use crate::failure::{Code, Failure, Result};
 use crate::subject;
 
@@ -23,6 +23,12 @@ pub(crate) struct Session {
     address: IpAddr,
     authority: Authority,
     registry_topic: Arc<str>,
+}
+
+/// A login with a password or a token.
+pub(crate) struct ClusterLogin {
+    pub(crate) user: String,
+    pub(crate) permissions: Permissions,
 }
 
 /// What decides a user's permissions.
@@ -71,7 +77,10 @@ impl Session {
 
     async fn granted(&self, operation: AclOperation, topics: BTreeSet<String>) -> Result<HashSet<String>> {
         match &self.authority {
-            Authority::Cluster(login) => login.granted(self.address, operation, topics).await,
+            Authority::Cluster(login) => {
+ let granted = login.permissions.granted(self.address, (ResourceKind::Topic, operation), topics).await;
+ granted.map_err(|error| Code::Store.because(error))
+ }
             Authority::Acls(grants) => Ok(topics.into_iter().filter(|topic| grants.allows(self.address, operation, topic)).collect()),
         }
     }

@@ -17,7 +17,6 @@
 mod access;
 mod api;
 mod certificate_login;
-mod cluster_login;
 mod failure;
 mod health;
 mod metrics;
@@ -35,13 +34,13 @@ use std::sync::Arc;
 use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 pub use milena_gateway::StartError;
-use milena_gateway::{Caller, CallerConnection, Certificate, Logins, Port};
+use milena_gateway::{Fallback, Permissions, TrustedGateways, Caller, CallerConnection, Certificate, Logins, Port};
 use milena_security::ConfigError;
 use milena_support::lock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use self::certificate_login::CertificateLogins;
-use self::cluster_login::{ClusterLogin, Fallback};
+use self::access::ClusterLogin;
 use self::metrics::Metrics;
 use self::parsed::{ParsedCache, Purpose};
 use self::settings::Settings;
@@ -55,6 +54,25 @@ const MAX_WORKERS: usize = 4;
 pub struct Registry {
     port: Port,
     settings: Settings,
+    drain: Drain,
+}
+
+/// Ends the registry's HTTP service in order. Its validator keeps working.
+#[derive(Clone, Default)]
+pub struct Drain {
+    begun: Arc<Notify>,
+    ended: Arc<Notify>,
+}
+
+impl Drain {
+    /// The longest time that [`Drain::finish`] waits.
+    pub const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+    /// Returns when the requests in progress are answered.
+    pub async fn finish(self) {
+        self.begun.notify_one();
+        let _ = tokio::time::timeout(Self::TIMEOUT, self.ended.notified()).await;
+    }
 }
 
 /// What all requests share.
@@ -68,6 +86,7 @@ struct App {
     /// The name of the registry's topic.
     topic: Arc<str>,
     /// Without either kind of login, everyone may do everything.
+    gateways: TrustedGateways,
     logins: Option<Logins<ClusterLogin>>,
     certificate_logins: Option<CertificateLogins>,
     certificate: Option<Certificate>,
@@ -85,7 +104,11 @@ impl Registry {
     /// that start with `registry.client.`, and all others, configure its clients.
     pub fn bind(listen: &str, properties: &Properties) -> Result<Self, StartError> {
         let settings = Settings::load(properties)?;
-        Ok(Self { port: Port::bind(listen)?, settings })
+        Ok(Self { port: Port::bind(listen)?, settings, drain: Drain::default() })
+    }
+
+    pub fn drain(&self) -> Drain {
+        self.drain.clone()
     }
 
     /// Checks `properties` as [`Registry::bind`] does, without binding a port.
@@ -105,15 +128,15 @@ impl Registry {
         let is_exposed = self.port.is_exposed();
         if is_exposed && self.settings.login.is_none() && self.settings.certificate_login.is_none() {
             warnings.push(format!("the schema registry has no login: anyone who can reach {address} can change and delete schemas"));
-        } else if is_exposed && self.settings.tls.is_none() {
-            warnings.push(format!("passwords reach {address} unencrypted; set registry.ssl.keystore.location or use a TLS proxy"));
+        } else if is_exposed && self.settings.tls.is_none() && self.settings.gateways.is_empty() {
+            warnings.push(format!("passwords reach {address} unencrypted; set registry.ssl.keystore.location or name your TLS gateway in http.trusted.gateways"));
         }
         warnings
     }
 
     /// Returns a validator for a broker, and the future that serves until it is dropped. Call this on the runtime that will poll it.
     pub fn serve(self, bootstrap_servers: &str) -> Result<(Validator, impl Future<Output = ()> + Send + use<>), StartError> {
-        let Self { port, mut settings } = self;
+        let Self { port, mut settings, drain } = self;
         let socket = port.into_listener()?;
         settings.client = settings.client.bootstrap_servers(bootstrap_servers);
         let (store, readers) = Store::new(&settings)?;
@@ -130,6 +153,7 @@ impl Registry {
             default_level: settings.default_level,
             registration: settings.registration,
             topic: settings.topic.into(),
+            gateways: settings.gateways,
             logins,
             certificate_logins,
             certificate: settings.tls,
@@ -145,16 +169,20 @@ impl Registry {
                     certificate.watch(log_reload).await;
                 }
             };
-            tokio::join!(Box::pin(app.store.run(readers)), api::serve(socket, Arc::clone(&app)), watching);
+            let serving = async {
+                api::serve(socket, Arc::clone(&app), drain.begun.notified()).await;
+                drain.ended.notify_one();
+            };
+            tokio::join!(Box::pin(app.store.run(readers)), serving, watching);
         }))
     }
 }
 
 fn logins(mut connection: CallerConnection, bootstrap_servers: &str) -> Logins<ClusterLogin> {
     connection.client = connection.client.connection_only();
-    let fallback = Arc::<Fallback>::default();
-    let open = move |caller: Caller| ClusterLogin::new(caller, Arc::clone(&fallback));
-    Logins::new(connection, bootstrap_servers, open, |user, error| tracing::info!(?user, ?error, "registry_login_failed"))
+    let fallback = Fallback::new(|| tracing::warn!("registry_client_address_ignored"));
+    let open = move |caller: Caller| ClusterLogin { user: caller.identity.name().to_owned(), permissions: Permissions::new(caller.admin, Arc::clone(&fallback)) };
+    Logins::new(connection, bootstrap_servers, open, |user, address, error| tracing::info!(?user, %address, ?error, "registry_login_failed"))
 }
 
 fn log_reload(outcome: Result<(), ConfigError>) {

@@ -7,7 +7,7 @@ use milena_client::ClientConfig;
 use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_gateway::{CallerConnection, Certificate, Security};
+use milena_gateway::{TRUSTED_GATEWAYS, TrustedGateways, CallerConnection, Certificate, Security};
 use milena_security::Options;
 
 use crate::StartError;
@@ -28,6 +28,7 @@ pub(crate) struct Settings {
     pub(crate) login: Option<CallerConnection>,
     pub(crate) certificate_login: Option<CertificateLogin>,
     pub(crate) tls: Option<Certificate>,
+    pub(crate) gateways: TrustedGateways,
     pub(crate) topic: String,
     pub(crate) replication_factor: Option<i16>,
     pub(crate) default_level: Level,
@@ -45,7 +46,7 @@ impl Settings {
         let options: Options = properties.iter().collect();
         options.require_resolved().map_err(|error| invalid(error.option(), error.reason()))?;
         let (mut tls, mut connection) = (Options::default(), Properties::default());
-        properties.iter().filter(|(name, _)| !name.starts_with("registry.")).for_each(|(name, value)| connection.set(name, value));
+        properties.iter().filter(|(name, _)| !name.starts_with("registry.") && *name != TRUSTED_GATEWAYS).for_each(|(name, value)| connection.set(name, value));
         for (name, value) in properties.iter().filter(|(name, _)| name.starts_with("registry.") && !OPTIONS.contains(name)) {
             match (name.strip_prefix("registry.client."), name.strip_prefix("registry.ssl.")) {
                 (Some(option), _) => connection.set(option, value),
@@ -79,6 +80,7 @@ impl Settings {
             login,
             certificate_login,
             tls: tls.map_err(|error| invalid("registry.ssl.*", error))?,
+            gateways: TrustedGateways::parse(options.get(TRUSTED_GATEWAYS))?,
             topic: options.get(TOPIC).unwrap_or("_schemas").to_owned(),
             replication_factor: options.get(REPLICATION_FACTOR).map(factor).transpose()?,
             default_level: options

@@ -54,6 +54,8 @@ pub enum Request {
     Seek(SeekRequest),
     /// Asks what the caller could do with each topic if it connected from `address`. Needs no permission, and grants none.
     DescribeTopicAccess { address: IpAddr, topics: Vec<String> },
+    /// The same for groups.
+    DescribeGroupAccess { address: IpAddr, groups: Vec<String> },
 }
 
 /// The broker's response to a [`Request`].

@@ -104,6 +104,14 @@ impl Definition {
         Self { format, references: Vec::new(), metadata: None, rule_set: None, text: text.into() }
     }
 
+    /// Whether an enabled rule encrypts fields or the payload when a record is written.
+    #[cfg(feature = "client")]
+    pub(crate) fn encrypts(&self) -> bool {
+        let lists = self.rule_set.iter().flat_map(|rule_set| RULE_LISTS.into_iter().filter_map(|list| rule_set[list].as_array()));
+        let encrypts = |rule: &Value| rule["type"].as_str().is_some_and(|kind| kind.starts_with("ENCRYPT")) && rule["mode"] != "READ";
+        lists.flatten().any(|rule| encrypts(rule) && rule["disabled"] != true)
+    }
+
     /// The MD5 hash of the text, references, metadata and rules, as Confluent's registry computes it.
     pub fn guid(&self) -> Guid {
         let mut hash = self.hash_of_schema();

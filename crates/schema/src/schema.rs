@@ -25,7 +25,15 @@ pub struct Source<'a> {
 ///
 /// `indexes` in the methods is the path to a Protobuf message, as in [`crate::wire`]. It is empty for the first message and for
 /// the other formats.
-pub struct Schema(Parsed);
+pub struct Schema(Parsed, Encryption);
+
+/// Whether a rule of the registered schema tells its writers to encrypt.
+#[derive(Clone, Copy, PartialEq)]
+enum Encryption {
+    None,
+    #[cfg_attr(not(feature = "client"), expect(dead_code, reason = "only a registry has rules"))]
+    Required,
+}
 
 enum Parsed {
     Avro(Avro),
@@ -90,7 +98,19 @@ impl Schema {
             Format::Avro => Parsed::Avro(Avro::parse(origin, text, references)?),
             Format::Protobuf => Parsed::Protobuf(Box::new(Protobuf::parse(origin, text, references)?)),
             Format::Json => Parsed::Json(Box::new(JsonSchema::parse(origin, text, references)?)),
-        }))
+        }, Encryption::None))
+    }
+
+    /// This schema with the rules of `definition`.
+    #[cfg(feature = "client")]
+    pub(crate) fn with_rules_of(self, definition: &crate::Definition) -> Self {
+        Self(self.0, if definition.encrypts() { Encryption::Required } else { Encryption::None })
+    }
+
+    /// Fails if a rule of the registered schema requires encryption. Milena applies no rules, so it would store those fields in the clear.
+    pub fn check_writable(&self) -> Result<()> {
+        let reason = "the schema has an encryption rule, which Milena cannot apply; write with a client that applies rules";
+        if self.1 == Encryption::None { Ok(()) } else { Err(Error::data(reason)) }
     }
 
     /// The schema's language.
@@ -134,7 +154,7 @@ impl Schema {
     }
 
     /// Texts that are equal only for schemas that read every record alike: a normalized one, and a resolved one without the order of
-    /// Avro's properties. For Milena's registry; not a stable interface.
+    /// Avro's properties or the options for code generators. For Milena's registry; not a stable interface.
     #[doc(hidden)]
     pub fn comparable_texts(&self) -> (String, Option<String>) {
         match &self.0 {
@@ -227,6 +247,7 @@ impl Schema {
     /// The inverse of [`Schema::decode_standard_json`]. For Milena's HTTP proxy; not a stable interface.
     #[doc(hidden)]
     pub fn encode_standard_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
+        self.check_writable()?;
         match &self.0 {
             Parsed::Avro(avro) => avro.encode_standard_json(&Json::parse_data(text.as_bytes())?),
             Parsed::Protobuf(_) | Parsed::Json(_) => self.encode_json(text, indexes),
@@ -243,6 +264,7 @@ impl Schema {
 
     /// Converts JSON to a payload, and checks it against the schema.
     pub fn encode_json(&self, text: &str, indexes: &[usize]) -> Result<Vec<u8>> {
+        self.check_writable()?;
         match &self.0 {
             Parsed::Avro(avro) => avro.encode_json(&Json::parse_data(text.as_bytes())?),
             Parsed::Protobuf(protobuf) => protobuf.encode_json(text, indexes),

@@ -18,7 +18,8 @@ pub struct Access<'a> {
     /// The URL of a server other than Amazon's.
     pub endpoint: Option<&'a str>,
     pub is_path_style: bool,
-    /// Without one, the `AWS_*` variables apply, and credentials come from them or from the machine's role.
+    /// Without one, credentials come from the `AWS_*` variables or from the machine's role. With one, only the variables for the endpoint
+    /// and the region apply.
     pub key: Option<AccessKey<'a>>,
     pub sends_checksums: bool,
     /// For one attempt, such as `60s`.
@@ -30,8 +31,8 @@ impl Access<'_> {
     pub fn builder(self, options: ClientOptions) -> AmazonS3Builder {
         let mut builder = AmazonS3Builder::new().with_client_options(options);
         builder = match self.key {
-            Some(key) => builder.with_access_key_id(key.id).with_secret_access_key(key.secret),
-            None => with_environment(builder),
+            Some(key) => with_environment(builder, is_location).with_access_key_id(key.id).with_secret_access_key(key.secret),
+            None => with_environment(builder, |_| true),
         };
         if let Some(url) = self.endpoint {
             builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, url).with_allow_http(url.starts_with("http:"));
@@ -51,13 +52,18 @@ impl Access<'_> {
     }
 }
 
+fn is_location(key: AmazonS3ConfigKey) -> bool {
+    use AmazonS3ConfigKey::{Client, DefaultRegion, Endpoint, Region, S3Endpoint};
+    matches!(key, Endpoint | S3Endpoint | Region | DefaultRegion | Client(ClientConfigKey::AllowHttp))
+}
+
 /// The library's `from_env` cannot start from given client options.
-fn with_environment(builder: AmazonS3Builder) -> AmazonS3Builder {
+fn with_environment(builder: AmazonS3Builder, applies: fn(AmazonS3ConfigKey) -> bool) -> AmazonS3Builder {
     let variables = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let known = variables.filter(|(name, _)| name.starts_with("AWS_"));
     known.fold(builder, |builder, (name, value)| match name.to_lowercase().parse() {
-        Ok(key) => builder.with_config(key, value),
-        Err(_) => builder,
+        Ok(key) if applies(key) => builder.with_config(key, value),
+        Ok(_) | Err(_) => builder,
     })
 }
 

@@ -123,7 +123,9 @@ fn run(tool: &Tool, parser: Command, arguments: &[OsString], mut context: Contex
         if let Some(subcommand) = matches.subcommand_name() {
             context.program = format!("{} {subcommand}", context.program);
         }
-        syntax::times(&parser, &matches).iter().filter_map(|text| time::zone_warning(text)).for_each(|warning| context.warn(warning));
+        if let Some(ambiguity) = syntax::times(&parser, &matches).iter().find_map(|text| time::ambiguity(text)) {
+            return finish(crate::failure::usage(ambiguity), tool.report, context);
+        }
     }
     (context.profile, context.matches) = (syntax::profile(&matches), matches.clone());
     context.client_options = syntax::client_options(&matches);

@@ -19,11 +19,11 @@ pub(crate) fn datetime_ms(text: &str, mode: Mode) -> Result<i64> {
     short.map_or_else(|| iso_datetime_ms(text), Ok)
 }
 
-/// A warning if `text` is a time without an offset, and the user's own time zone is not UTC at that time.
-pub(crate) fn zone_warning(text: &str) -> Option<String> {
+/// Why `text` is refused: it has no offset, and the local zone is not UTC.
+pub(crate) fn ambiguity(text: &str) -> Option<String> {
     let time = DateTime::from_timestamp_millis(datetime_ms(text, Mode::Milena).ok().filter(|_| split_zone(text).1.is_empty())?)?;
     let offset = *time.with_timezone(&Local).offset();
-    (offset.local_minus_utc() != 0).then(|| format!("'{text}' is read as UTC; for your local time, write '{text}{offset}'"))
+    (offset.local_minus_utc() != 0).then(|| format!("'{text}' has no offset; write '{text}{offset}' for your local time, or '{text}Z' for UTC"))
 }
 
 /// Splits before a final `Z` or an offset such as `+01:00`.

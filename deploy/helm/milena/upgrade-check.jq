@@ -14,6 +14,7 @@
   (select($id != null and $id != $wanted.clusterId) | "the cluster ID cannot change; set clusterId=\($id)"),
   (select($config.metadata.annotations["milena/security"] != null and ($wanted.secured | not))
     | "this upgrade would turn security off; set security.enabled=true"),
+  (select($config == null and $wanted.openListener != "") | $wanted.openListener),
   (select($voters != "" and $voters != $wanted.voters)
     | "the voters cannot change from \($voters); set controllers=\($voters | split(",") | length) and keep clusterDomain"),
   (((option("log.dirs") | gsub("\\s"; "") | split(",")) - $wanted.directories - [""])[] | "log.dirs must keep \(.), which holds the nodes' data"),

@@ -27,17 +27,18 @@ clusterDomain: cluster.local
 
 # TLS on every listener, SCRAM logins, ACLs, and the super user `admin`, whose password and client file are in the Secret NAME-admin.
 # cert-manager issues the certificates if `certificate.issuerRef` names an issuer. Otherwise a Job generates them once, for five years.
-# This cannot change in a running cluster.
+# By default it is on unless `protocols` has a value. This cannot change in a running cluster.
 security:
-  enabled: false
+  enabled: null
 
-# For a security setup of your own. They default to PLAINTEXT, and other protocols need their options in `config` or `existingSecret`.
+# For a security setup of your own, whose options go in `config` or `existingSecret`. A new installation that secures a listener must
+# state both `client` and `internal`.
 # The listeners are named CLIENT (9092), CONTROLLER (9093), INTERNAL (9094) and EXTERNAL (9095).
 protocols:
   client: ""
   # For both INTERNAL and CONTROLLER.
   internal: ""
-  # Required if `external.enabled` is true, unless `security.enabled` is.
+  # Required if `external.enabled` is true, unless the chart secures the cluster.
   external: ""
 
 # Lines for server.properties. They override the chart's defaults for replication. Quote numbers above 2^53.
@@ -123,9 +124,10 @@ rollingRestart:
 
 # For Argo CD and `helm rollback`, which bypass the chart's own checks: a Job refuses the same upgrades before anything changes.
 upgradeCheck:
-  enabled: false
+  enabled: true
 
-# After each installation, upgrade and rollback, a Job runs `milena apply` with these, such as {orders: {partitions: 6, retention.ms: 30d}}.
+# After each installation, upgrade and rollback, the Job of `rollingRestart` also runs `milena apply` with these, such as
+# {orders: {partitions: 6, retention.ms: 30d}}.
 topics: {}
 # Such as {billing: {password: {file: /etc/milena-passwords/teams/billing}, acls: [{role: producer, topic: orders}]}}.
 users: {}
@@ -152,7 +154,7 @@ jobs:
 
 # Only the nodes can reach the ports 9093 and 9094. The ports of clients and metrics stay open. Needs a network plugin that enforces policies.
 networkPolicy:
-  enabled: false
+  enabled: true
 
 # A cert-manager Certificate for all nodes, which reload it when it is renewed. Needs cert-manager 1.15.
 # It becomes the key store, and its CA the trust store, unless `config` names those stores.
@@ -189,7 +191,7 @@ console:
       cpu: 50m
       memory: 128Mi
 
-# Needs the Prometheus Operator.
+# Needs the Prometheus Operator. Unless the client listener is PLAINTEXT, the metrics need the login in the Secret NAME-metrics.
 serviceMonitor:
   enabled: false
   labels: {}

@@ -35,7 +35,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("milena-schema", &["milena-security", "milena-http", "milena-config"]),
-    ("milena-gateway", &["milena-client", "milena-security", "milena-http", "milena-config"]),
+    ("milena-gateway", &["milena-admin", "milena-client", "milena-security", "milena-http", "milena-config"]),
     (
         "milena-registry",
         &[

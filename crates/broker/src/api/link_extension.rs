@@ -41,7 +41,7 @@ pub(super) async fn command(context: &Context<'_>, body: &[u8]) -> Result<Vec<u8
         context.authorize(Operation::Alter, Resource::CLUSTER)?;
         context.authorize(Operation::AlterConfigs, Resource::CLUSTER)?;
     }
-    let response = context.broker.links.perform(context.node, request).await;
+    let response = context.broker.links.perform(context.node, context.broker.access.is_enabled(), request).await;
     Ok(serde_json::to_vec(&response).expect("the response has no maps"))
 }
 

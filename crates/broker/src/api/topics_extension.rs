@@ -46,7 +46,10 @@ pub(super) async fn handle(context: &Context<'_>, body: &[u8]) -> Vec<u8> {
         Some(Request::DescribeOrigin { topic_id }) => link_extension::origin(context, TopicId(topic_id)).map(Response::Origin),
         Some(Request::DescribeAccess) => Ok(Response::Access(super::access::report::describe(context))),
         Some(Request::DescribeTopicAccess { address, topics }) => {
-            super::access::report::topic_operations(context, address, &topics).map(Response::TopicAccess)
+            super::access::report::operations_from(context, address, &topics, |name| Resource::topic(name)).map(Response::TopicAccess)
+        }
+        Some(Request::DescribeGroupAccess { address, groups }) => {
+            super::access::report::operations_from(context, address, &groups, |name| Resource::group(name)).map(Response::TopicAccess)
         }
         Some(Request::Seek(request)) => live_seek::handle(context, request).await.map(Response::Seek),
         _ if !audit::is_enabled(context.node) && body.starts_with(br#"{"audit":"#) => Ok(Response::AuditIsOff),

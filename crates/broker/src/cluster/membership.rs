@@ -44,6 +44,8 @@ pub(super) struct Standing {
     cut_since: Mutex<BTreeMap<BrokerId, Monotonic>>,
     /// For the next heartbeat only.
     load: Mutex<Option<LoadReport>>,
+    /// When the controller last answered a heartbeat.
+    answered_at: Mutex<Option<Monotonic>>,
     changed: Notify,
 }
 
@@ -58,6 +60,7 @@ impl Default for Standing {
             cuts: Mutex::default(),
             cut_since: Mutex::default(),
             load: Mutex::default(),
+            answered_at: Mutex::default(),
             changed: Notify::new(),
         }
     }
@@ -166,6 +169,12 @@ impl Cluster {
         self.standing.changed.notify_one();
     }
 
+    /// Whether the controller has counted this broker as live within a session timeout. A lone node needs no controller's word.
+    pub fn is_in_contact(&self) -> bool {
+        let is_recent = |at: Monotonic| self.link.now() - at < self.config.quorum.broker_session_timeout;
+        self.is_lone() || lock(&self.standing.answered_at).is_some_and(is_recent)
+    }
+
     /// Replaces the suspicions in the heartbeats. While there are any, each call sends a heartbeat, so that the controller checks them again.
     pub(crate) fn report_suspicions(&self, suspicions: Vec<Suspicion>) {
         let is_urgent = !suspicions.is_empty();
@@ -235,7 +244,11 @@ impl Cluster {
             let location = self.link.locate();
             let is_only_broker = self.image().brokers().all(|broker| broker.id == self.node);
             let (ask, observed) = self.next_heartbeat(epoch, &report);
-            let pause = match self.try_heartbeat(&location, &ask, observed).await {
+            let answer = self.try_heartbeat(&location, &ask, observed).await;
+            if matches!(answer, Ok(Ok(status)) if !status.is_fenced) {
+                *lock(&self.standing.answered_at) = Some(self.link.now());
+            }
+            let pause = match answer {
                 Ok(Err(lost)) => return lost,
                 Ok(Ok(status)) if status.is_fenced != (ask.wanted == WantedState::Serving) => {
                     retry_pause = RETRY_PAUSE / 5;

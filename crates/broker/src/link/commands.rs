@@ -18,7 +18,7 @@ use super::driver::{Handle, Overview, change};
 use super::losses::{STALE_AFTER, millis};
 use super::observations::Problem;
 use super::settings::{filter_of, pattern, topics_of};
-use super::source::{Source, settings_of};
+use super::source::{Source, SourceError, settings_of};
 use super::{Links, coordinator};
 use crate::cluster::NodeContext;
 
@@ -31,9 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const CLASHES_LISTED_MAX: usize = 10;
 
 impl Links {
-    pub(crate) async fn perform(&self, node: &NodeContext, request: LinkRequest) -> LinkResponse {
+    pub(crate) async fn perform(&self, node: &NodeContext, has_authorizer: bool, request: LinkRequest) -> LinkResponse {
         let result = match coordinator(&node.image()) {
-            Some(id) if id == node.id() => self.decide(node, request).await,
+            Some(id) if id == node.id() => self.decide(node, has_authorizer, request).await,
             Some(id) => return LinkResponse::Coordinator(id.get()),
             None => Err(Problem::temporary("no broker is live")),
         };
@@ -70,7 +70,7 @@ impl Links {
         self.drivers().iter().filter_map(trouble).collect_by_insert()
     }
 
-    async fn decide(&self, node: &NodeContext, request: LinkRequest) -> Result<Vec<LinkStatus>, Problem> {
+    async fn decide(&self, node: &NodeContext, has_authorizer: bool, request: LinkRequest) -> Result<Vec<LinkStatus>, Problem> {
         let tolerated = matches!(request, LinkRequest::CreateBesideSchemas { .. }).then_some(SCHEMAS_TOPIC);
         let (name, step) = match request {
             LinkRequest::Status { name: None } => {
@@ -108,7 +108,7 @@ impl Links {
                 if node.image().link(&name).is_some() {
                     return Err(Problem::lasting(LinkError::Exists(name)));
                 }
-                (name, creation(node, source, selection, bytes_per_second, tolerated).await?)
+                (name, creation((node, has_authorizer), source, selection, bytes_per_second, tolerated).await?)
             }
             LinkRequest::Update { name, source, bytes_per_second } => {
                 if let Some(source) = &source {
@@ -164,7 +164,7 @@ impl Links {
 
 /// Checks the source and the selection. `tolerated` names a topic that both clusters may have.
 async fn creation(
-    node: &NodeContext,
+    (node, has_authorizer): (&NodeContext, bool),
     settings: SourceSettings,
     selection: Selection,
     bytes_per_second: u64,
@@ -187,6 +187,17 @@ async fn creation(
         return Err(Problem::lasting(format!(
             "{count} of the source's topics exist here ({listed}); delete them, or leave them out with --exclude"
         )));
+    }
+    // A source that does not show its ACLs to the link's user enforces some.
+    let is_closed = |acls: &Result<Option<Vec<_>>, SourceError>| acls.as_ref().map_or(true, |acls| acls.as_ref().is_some_and(|acls| !acls.is_empty()));
+    if selection.acls && !has_authorizer {
+        let acls = super::settings::read_acls(&mut source).await;
+        if let Err(error) = &acls && error.is_temporary() {
+            return Err(error.clone().into());
+        } else if is_closed(&acls) {
+            let remedy = "set authorizer.class.name here, or add --no-acls to let every client of this cluster read the copies";
+            return Err(Problem::lasting(format!("the source enforces ACLs, and this cluster does not; {remedy}")));
+        }
     }
     // The topics of a former target may have IDs that this cluster has used and deleted.
     let keeps_topic_ids = source.feature_level(LINK_FEATURE).await? == 0;

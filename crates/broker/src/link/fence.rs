@@ -88,7 +88,7 @@ impl Driver {
 
     /// Reads the fence back. If it `is_required`, a topic without it is an obstacle.
     pub(super) async fn check_fence(&mut self, link: &Link, is_required: bool) -> Finding {
-        let acls = match self.read_acls().await {
+        let acls = match super::settings::read_acls(self.source()).await {
             Ok(acls) => acls.unwrap_or_default(),
             Err(error) => return Finding::new(FindingKind::Note, format!("the fence ACLs of the source cannot be checked: {error}")),
         };

@@ -23,7 +23,7 @@ use regex::Regex;
 use super::driver::{Depth, Driver};
 use super::losses::Check;
 use super::observations::Problem;
-use super::source::{SourceError, View, check, platform_of};
+use super::source::{Source, SourceError, View, check, platform_of};
 use super::survey::Survey;
 use crate::coordinator::TRANSACTIONS_TOPIC;
 
@@ -99,7 +99,7 @@ impl Driver {
 
     /// A new copy must not be readable under a broader ACL before its own DENY has arrived. Full rounds report what is left out.
     async fn copy_acls_ahead(&mut self, link: &Link, new_topics: Vec<String>) -> Result<Vec<LinkNotice>, Problem> {
-        match self.read_acls().await {
+        match read_acls(self.source()).await {
             Ok(acls @ Some(_)) => self.step(link, LinkStep::CopyAccess(SourceAccess { acls, new_topics, ..SourceAccess::default() })).await,
             Err(error) if error.is_temporary() => Err(error.into()),
             Ok(None) | Err(_) => Ok(Vec::new()),
@@ -231,7 +231,7 @@ impl Driver {
         let mut findings = Vec::new();
         let mut note = |kind, subject: &str, error: SourceError| findings.push(Problem::from(error).finding(kind, subject));
         if link.spec.copies_acls {
-            access.acls = self.read_acls().await.map_err(|error| note(FindingKind::Acls, "the ACLs", error)).ok().flatten();
+            access.acls = super::settings::read_acls(self.source()).await.map_err(|error| note(FindingKind::Acls, "the ACLs", error)).ok().flatten();
         }
         if link.spec.copies_quotas {
             access.quotas = self.read_quotas().await.map_err(|error| note(FindingKind::Quotas, "the quotas", error)).ok();
@@ -285,36 +285,6 @@ impl Driver {
         stored.filter(|(acl, _)| theirs.contains(&(&*acl.principal, &*acl.host, &*acl.resource_name))).filter_map(finding).collect()
     }
 
-    /// `None` if the source has no authorizer.
-    pub(super) async fn read_acls(&mut self) -> Result<Option<Vec<SourceAcl>>, SourceError> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-            ..Default::default()
-        };
-        let response = self.source().any().await?.call(&request, 1..=3).await?;
-        if response.error_code == ErrorCode::SecurityDisabled.code() {
-            return Ok(None);
-        }
-        check(response.error_code)?;
-        let acls = response.resources.into_iter().flat_map(|resource| {
-            resource.acls.into_iter().map(move |acl| SourceAcl {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                pattern_type: resource.pattern_type,
-                principal: acl.principal,
-                host: acl.host,
-                operation: acl.operation,
-                permission_type: acl.permission_type,
-            })
-        });
-        Ok(Some(acls.collect()))
-    }
 
     async fn read_quotas(&mut self) -> Result<Vec<SourceQuota>, SourceError> {
         let response = self.source().any().await?.call(&DescribeClientQuotasRequest::default(), 0..=1).await?;
@@ -370,3 +340,34 @@ fn finding_of(notice: LinkNotice) -> Finding {
     };
     Finding::new(kind, notice.message)
 }
+
+    /// `None` if the source has no authorizer.
+    pub(super) async fn read_acls(source: &mut Source) -> Result<Option<Vec<SourceAcl>>, SourceError> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+            ..Default::default()
+        };
+        let response = source.any().await?.call(&request, 1..=3).await?;
+        if response.error_code == ErrorCode::SecurityDisabled.code() {
+            return Ok(None);
+        }
+        check(response.error_code)?;
+        let acls = response.resources.into_iter().flat_map(|resource| {
+            resource.acls.into_iter().map(move |acl| SourceAcl {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.clone(),
+                pattern_type: resource.pattern_type,
+                principal: acl.principal,
+                host: acl.host,
+                operation: acl.operation,
+                permission_type: acl.permission_type,
+            })
+        });
+        Ok(Some(acls.collect()))
+    }

@@ -97,7 +97,7 @@ fn mark(disk: &Disk, path: &Path, needed: &Required) -> io::Result<()> {
     raise(&mut required, needed.iter().map(|(name, level)| (name.as_str(), *level)));
     if required != before {
         rewrite(disk, path, &bytes, &required)?;
-        tracing::info!(file = %path.display(), features = ?required, "earlier_releases_barred");
+        tracing::debug!(file = %path.display(), features = ?required, "earlier_releases_barred");
     }
     Ok(())
 }

@@ -25,6 +25,7 @@ pub(super) const PROPERTIES_FILE: &str = "server.properties";
 const DEFAULT_NODES: u16 = 3;
 const DEFAULT_PORT: u16 = 9092;
 const CONTROLLER_PORT_OFFSET: u16 = 100;
+const REGISTRY_COMMENT: &str = "# `milena cluster up` replaces the next line at every start.";
 
 /// What the user asked for. `None` accepts what an existing directory has.
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +89,22 @@ impl LocalCluster {
 
     pub(super) fn address(&self, id: usize) -> SocketAddr {
         loopback(self.description.client_ports[id - 1])
+    }
+
+    /// Puts this run's registry into the node's file, so that it returns when the node is restarted by hand.
+    pub(super) fn set_registry(&self, os: &Os, id: usize, address: Option<SocketAddr>) -> anyhow::Result<()> {
+        let file = self.node_directory(id).join(PROPERTIES_FILE);
+        let before = String::from_utf8(os.disk.read(&file)?).with_context(|| format!("cannot read {}", file.display()))?;
+        let mut lines: Vec<String> = before.lines().map(str::to_owned).collect();
+        if let Some(at) = lines.iter().position(|line| line == REGISTRY_COMMENT) {
+            lines.drain(at..lines.len().min(at + 2));
+        }
+        lines.extend(address.into_iter().flat_map(|address| [REGISTRY_COMMENT.to_owned(), format!("registry.listener={address}")]));
+        let after = lines.join("\n") + "\n";
+        if after != before {
+            os.disk.write_atomically(&file, after.as_bytes()).with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        Ok(())
     }
 
     fn prepare_node(&self, os: &Os, id: usize) -> anyhow::Result<()> {

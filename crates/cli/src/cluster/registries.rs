@@ -6,12 +6,14 @@ use anyhow::Context;
 use milena_os::Os;
 use milena_os::net::ListenOptions;
 
+use crate::http_proxy;
+
 const DEFAULT_PORT: u16 = 8081;
 const CONNECT_PORT: u16 = 8083;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Registries {
-    /// Also serve a schema registry from every node, by default on ports from 8081, except Connect's 8083 and the port of --http-proxy.
+    /// Also serve a schema registry from every node, by default on ports from 8081, except the HTTP proxy's and Connect's 8083.
     #[arg(long)]
     registry: bool,
     /// The registry's port on node 1. The other nodes follow it; 0 selects free ports. Implies --registry.
@@ -23,7 +25,7 @@ impl Registries {
     /// An address for each of `nodes`, or none if no flag asks for them. The default ports leave out `http_proxy_port`.
     pub(super) fn addresses(&self, os: &Os, nodes: usize, http_proxy_port: Option<u16>) -> anyhow::Result<Vec<SocketAddr>> {
         let Some(first) = self.registry_port.or(self.registry.then_some(DEFAULT_PORT)) else { return Ok(Vec::new()) };
-        let is_kept_free = |port: u16| self.registry_port.is_none() && (port == CONNECT_PORT || Some(port) == http_proxy_port);
+        let is_kept_free = |port: u16| self.registry_port.is_none() && ([http_proxy::DEFAULT_PORT, CONNECT_PORT].contains(&port) || Some(port) == http_proxy_port);
         let bind = |index: usize| {
             let mut ports = (first..=u16::MAX).filter(|port| !is_kept_free(*port));
             let port = if first == 0 { 0 } else { ports.nth(index).context("--registry-port is too high")? };

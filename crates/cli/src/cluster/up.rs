@@ -146,10 +146,9 @@ async fn supervise(
     eprintln!("The cluster is ready. {how_to_stop} to stop it.");
     println!("{bootstrap}");
     while !nodes.is_empty() {
-        let (Node { id, registry, .. }, status) = next_exit(os, nodes, SUPERVISION_INTERVAL).await?;
-        let flags = registry.map(|address| format!(" --override registry.listener={address}")).unwrap_or_default();
+        let (Node { id, .. }, status) = next_exit(os, nodes, SUPERVISION_INTERVAL).await?;
         eprintln!(
-            "Node {id} exited ({status}). To restart it, run `milena server {PROPERTIES_FILE}{flags}` in {}",
+            "Node {id} exited ({status}). To restart it, run `milena server {PROPERTIES_FILE}` in {}",
             cluster.node_directory(id).display()
         );
     }
@@ -203,8 +202,8 @@ impl Node {
         let directory = cluster.node_directory(id);
         let log = directory.join("server.log");
         let log_start = os.disk.open(&log, OpenOptions::READ).and_then(|file| file.len()).unwrap_or(0);
-        let listener = registry.map(|address| format!("registry.listener={address}"));
-        let overrides = listener.iter().chain(overrides).flat_map(|option| ["--override", option]);
+        cluster.set_registry(os, id, registry)?;
+        let overrides = overrides.iter().flat_map(|option| ["--override", option]);
         let arguments: Vec<&str> = ["server", PROPERTIES_FILE].into_iter().chain(overrides).collect();
         let child = Child::spawn(&arguments, &directory, &log).with_context(|| format!("cannot start node {id}"))?;
         Ok(Self { id, child, log, log_start, registry })

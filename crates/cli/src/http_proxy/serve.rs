@@ -98,11 +98,16 @@ pub(crate) fn bind_beside_nodes(port: u16, registry_urls: Option<&str>, override
     let mut properties = Properties::default();
     registry_urls.into_iter().for_each(|urls| properties.set(REGISTRY_URL, urls));
     let pairs = overrides.iter().filter_map(|pair| pair.split_once('='));
-    pairs.filter(|(name, _)| name.starts_with("http.proxy.")).for_each(|(name, value)| properties.set(name, value));
+    pairs.filter(|(name, _)| name.starts_with("http.")).for_each(|(name, value)| properties.set(name, value));
     bind_to(&format!("127.0.0.1:{port}"), "--http-proxy-port", &properties)
 }
 
 impl Pending {
+    /// See [`HttpProxy::healthy_while`].
+    pub(crate) fn healthy_while(self, is_healthy: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { proxy: self.proxy.healthy_while(is_healthy), ..self }
+    }
+
     /// Connects to `bootstrap_servers` unless the proxy's options name other brokers.
     pub(crate) fn start(self, bootstrap_servers: &str) -> anyhow::Result<Running> {
         let url = self.proxy.url();

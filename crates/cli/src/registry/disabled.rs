@@ -26,6 +26,10 @@ impl Pending {
         match *self {}
     }
 
+    pub(crate) fn drain(&self) -> std::future::Ready<()> {
+        match *self {}
+    }
+
     pub(crate) fn start(self, _: &BrokerConfig, _: &Server) -> anyhow::Result<()> {
         match self {}
     }

@@ -40,7 +40,10 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let registry = bind_to(listen, "--listen", &properties).map_err(|error| redacted(&error, &secrets))?;
     let bootstrap = arguments.bootstrap_server.as_deref().or(given_bootstrap(&properties)).unwrap_or(DEFAULT_BOOTSTRAP);
     drop(arguments.log.start()?);
-    SERVICE.run_alone(&registry.url(), || spawn(registry, bootstrap, None)).map(drop)
+    let drain = registry.drain();
+    SERVICE.run_alone(&registry.url(), || spawn(registry, bootstrap, None))?;
+    Builder::new_current_thread().enable_time().build()?.block_on(drain.finish());
+    Ok(())
 }
 
 /// The properties of a broker's registry; `None` if it has none. A node that is only a controller accepts the option and serves nothing.
@@ -71,6 +74,11 @@ pub(crate) fn bind(config: &BrokerConfig) -> anyhow::Result<Option<Pending>> {
 impl Pending {
     pub(crate) fn url(&self) -> String {
         self.registry.url()
+    }
+
+    /// Once it is awaited, the started registry answers the requests in progress, and takes no more.
+    pub(crate) fn drain(&self) -> impl Future<Output = ()> + use<> {
+        self.registry.drain().finish()
     }
 
     /// Serves on a thread of its own until the process ends, so that a slow request cannot delay the broker.

@@ -15,14 +15,19 @@ options! { HTTP_PROXY_ROWS:
     /// The record that an offset in a commit request names: the `last` one that was processed, as for Confluent's proxy, or the `next`
     /// one to read, as for Redpanda's proxy and Strimzi's bridge.
     HTTP_PROXY_COMMIT_OFFSET: string "http.proxy.commit.offset" = "last", OneOfAnyCase(&["last", "next"]), Medium, ReadOnly, Works, own;
+    /// The addresses and subnets of the load balancers in front of the HTTP proxy and the registry, separated by commas. Their
+    /// `X-Forwarded-For` gives the address for which ACLs apply, and their `X-Forwarded-Proto` the scheme in URLs.
+    HTTP_TRUSTED_GATEWAYS: string "http.trusted.gateways" = "", NotNull, Medium, ReadOnly, Works, own;
     /// How long a consumer instance may go without a request before the proxy removes the instance from its group.
     HTTP_PROXY_CONSUMER_TIMEOUT_MS: int "http.proxy.consumer.timeout.ms" = "300000", AtLeast(1), Low, ReadOnly, Works, own;
     /// The most consumer instances that the proxy holds.
     HTTP_PROXY_MAX_CONSUMERS: int "http.proxy.max.consumers" = "1000", AtLeast(1), Low, ReadOnly, Works, own;
     /// How the proxy stores the strings in a JSON key. `verbatim` keeps the sender's escapes. `canonical` writes each string as Confluent's
     /// proxy does, so equal keys from all senders go to one partition. Changing the option moves the keys that have other escapes.
-    HTTP_PROXY_JSON_KEYS: string "http.proxy.json.keys" = "verbatim", OneOfAnyCase(&["verbatim", "canonical"]), Medium, ReadOnly, Works, own;
-    /// A comma-separated list of request headers that a webhook's record omits, in addition to the built-in list of credentials and
-    /// hop-by-hop headers.
+    HTTP_PROXY_JSON_KEYS: string "http.proxy.json.keys" = "canonical", OneOfAnyCase(&["verbatim", "canonical"]), Medium, ReadOnly, Works, own;
+    /// A comma-separated list of request headers that a webhook's record has too. By default, it has those that describe the content, the
+    /// signature, the time, the event and the delivery.
+    HTTP_PROXY_WEBHOOK_HEADERS: string "http.proxy.webhook.headers" = "", NotNull, Medium, ReadOnly, Works, own;
+    /// A comma-separated list of request headers that a webhook's record never has.
     HTTP_PROXY_WEBHOOK_EXCLUDED_HEADERS: string "http.proxy.webhook.excluded.headers" = "", NotNull, Medium, ReadOnly, Works, own;
 }

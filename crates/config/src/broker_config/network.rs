@@ -53,7 +53,10 @@ pub(super) fn listeners(settings: &Settings, faults: &mut Vec<Fault>) -> Vec<Lis
     for (name, place) in bound {
         let controller = protocols.controllers.contains(&name);
         let Some(protocol) = protocols.of(&name) else {
-            let why = "is not in listener.security.protocol.map; add it there";
+            let why = match controller {
+                true => "is not in listener.security.protocol.map; add it there, because a PLAINTEXT one lets anyone change the cluster",
+                false => "is not in listener.security.protocol.map; add it there",
+            };
             faults.push(Fault::UnknownListener { option: "listeners", name, why });
             continue;
         };
@@ -182,8 +185,8 @@ pub(super) fn connections_per_ip(settings: &Settings, faults: &mut Vec<Fault>) -
 struct Protocols {
     by_name: BTreeMap<String, SecurityProtocol>,
     controllers: Vec<String>,
-    /// Whether the map was written by hand; if not, a controller's listener need not be in it.
-    given: bool,
+    /// As in Kafka, a controller's listener is PLAINTEXT by default only if the map is not given, and no listener uses TLS or SASL.
+    has_plain_default: bool,
 }
 
 impl Protocols {
@@ -201,11 +204,17 @@ impl Protocols {
         }
         let controllers = settings.optional(broker::CONTROLLER_LISTENER_NAMES).unwrap_or_default();
         let controllers = controllers.iter().map(|name| name.to_ascii_uppercase()).collect();
-        Self { by_name, controllers, given: settings.is_given(broker::LISTENER_SECURITY_PROTOCOL_MAP) }
+        let is_secured = |listener: &String| {
+            let name = listener.split_once("://").map_or("", |(name, _)| name.trim()).to_ascii_uppercase();
+            by_name.get(&name).is_some_and(|protocol| *protocol != SecurityProtocol::Plaintext)
+        };
+        let is_given = settings.is_given(broker::LISTENER_SECURITY_PROTOCOL_MAP);
+        let has_plain_default = !is_given && !settings.get(broker::LISTENERS).iter().any(is_secured);
+        Self { by_name, controllers, has_plain_default }
     }
 
     fn of(&self, name: &str) -> Option<SecurityProtocol> {
-        let plain = !self.given && self.controllers.iter().any(|controller| controller == name);
+        let plain = self.has_plain_default && self.controllers.iter().any(|controller| controller == name);
         self.by_name.get(name).copied().or(plain.then_some(SecurityProtocol::Plaintext))
     }
 }

@@ -5,11 +5,12 @@ use std::path::Path;
 use super::merge::Merge;
 use super::{Notice, listeners, synonyms};
 use crate::broker::LOG_DIR;
-use crate::listener::parse_listener;
+use crate::listener::{SecurityProtocol, parse_listener};
 use crate::properties::Properties;
 use crate::{BrokerConfig, property};
 
 const ADVERTISED: &str = "advertised.listeners";
+const METRICS: &str = "metrics.listener";
 /// A set-up with one of these variables was written for an image that advertises the host name, which is Kafka's default.
 const ADVERTISES_HOST_NAME: [&str; 4] =
     ["KAFKA_LISTENERS", "KAFKA_CFG_LISTENERS", "KAFKA_CFG_ZOOKEEPER_CONNECT", "ALLOW_PLAINTEXT_LISTENER"];
@@ -70,8 +71,16 @@ pub(super) fn apply_image(defaults: &Properties, merge: &mut Merge<'_>) {
     let bound = parse(merge.option("listeners").or(defaults.get("listeners")));
     let is_from_kafka = ADVERTISES_HOST_NAME.iter().any(|name| merge.variable(name).is_some());
     let fits = !is_from_kafka && parse(defaults.get(ADVERTISED)).iter().all(|(name, _)| bound.iter().any(|(other, _)| other == name));
+    let chose_metrics = [METRICS, "milena.metrics.security.protocol"].iter().any(|name| merge.properties.get(name).is_some());
     defaults.iter().filter(|(name, _)| fits || *name != ADVERTISED).for_each(|(name, value)| merge.set_default(name, value));
     let endpoints = listeners::endpoints(&merge.properties);
+    // The metrics name topics, groups and users, which a secured listener shows to nobody without a login.
+    let has_clients = endpoints.iter().any(|endpoint| !endpoint.is_controller);
+    let mut for_clients = endpoints.iter().filter(|endpoint| endpoint.is_controller != has_clients);
+    let is_secured = for_clients.all(|endpoint| endpoint.protocol != SecurityProtocol::Plaintext);
+    if let Some(port) = defaults.get(METRICS).filter(|address| address.starts_with(':') && is_secured && !chose_metrics) {
+        merge.properties.set(METRICS, format!("127.0.0.1{port}"));
+    }
     if let [only] = endpoints.iter().filter(|endpoint| !endpoint.is_controller).collect::<Vec<_>>()[..]
         && only.name != "PLAINTEXT"
     {

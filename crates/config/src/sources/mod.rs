@@ -147,7 +147,7 @@ impl Sources<'_> {
         migration::check_directories(self, &loaded.config, &properties, read_meta, notices)
             .map_err(|refusal| LoadError::Refused(vec![refusal]))?;
         Arc::make_mut(&mut loaded.config.settings).secrets = secrets;
-        check_client_trust(&loaded.config, is_bitnami, notices)?;
+        check_client_trust(&loaded.config, is_bitnami)?;
         loaded.warnings.retain(|warning| host_is_given || !matches!(warning, Warning::TakenOver { name: "host.name", .. }));
         loaded.warnings.extend(ignored_variables);
         Ok(Merged { loaded, scram_users })
@@ -191,19 +191,14 @@ fn redacted(faults: Faults, secrets: &Secrets) -> LoadError {
 }
 
 /// Kafka starts without a trust store, but Bitnami's image does not.
-fn check_client_trust(config: &BrokerConfig, is_bitnami: bool, notices: &mut Vec<Notice>) -> Result<(), LoadError> {
+fn check_client_trust(config: &BrokerConfig, is_bitnami: bool) -> Result<(), LoadError> {
     let levels = Levels::of_file(Arc::clone(&config.settings));
     let metrics_protocol = listeners::parse_protocol(&config.settings.get(METRICS_SECURITY_PROTOCOL));
     let metrics = config.metrics_listener.as_ref().map(|_| (listeners::METRICS, metrics_protocol));
-    let all = config.listeners.iter().map(|listener| (listener.name.as_str(), listener.protocol)).chain(metrics);
-    for (name, _) in all.filter(|(name, protocol)| levels.admits_system_cas(name, *protocol)) {
-        let notice = Notice::SystemCasTrusted { listener: name.to_owned() };
-        if is_bitnami {
-            return Err(LoadError::Refused(vec![Refusal(format!(
-                "{notice}, or set KAFKA_TLS_CLIENT_AUTH=none (its default is required)"
-            ))]));
-        }
-        notices.push(notice);
+    let mut all = config.listeners.iter().map(|listener| (listener.name.as_str(), listener.protocol)).chain(metrics);
+    if let Some(fault) = all.find_map(|(name, protocol)| levels.check_client_trust(name, protocol).err()) {
+        let other_remedy = if is_bitnami { ", or set KAFKA_TLS_CLIENT_AUTH=none (its default is required)" } else { "" };
+        return Err(LoadError::Refused(vec![Refusal(format!("{fault}{other_remedy}"))]));
     }
     Ok(())
 }

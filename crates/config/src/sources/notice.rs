@@ -29,11 +29,6 @@ pub enum Notice {
     LoopbackOnly,
     #[error("{} holds data that this configuration does not use; name it in log.dirs to serve it", directory.display())]
     ExistingDataUnused { directory: PathBuf },
-    #[error(
-        "listener {listener} authenticates clients by certificate but has no trust store, so it admits the certificates of every CA \
-         that this system trusts; set ssl.truststore.location to your own CA"
-    )]
-    SystemCasTrusted { listener: String },
     #[error("{variable} is not set, and the well-known default of Bitnami's image is not used; nodes of a cluster need it to log in")]
     NoDefaultPassword { variable: &'static str },
     #[error("ignoring a JVM flag, because no listener uses TLS or SASL: {flag}")]

@@ -149,7 +149,7 @@ fn a_deliberate_change_of_directory_is_obeyed() {
 fn a_file_moves_no_data_and_opens_no_port_by_leaving_an_option_out() {
     let loaded = |file: &str, formatted: &[&str]| {
         let config = load(Some(file.as_bytes()), "", formatted).0;
-        (identity(&config).1.to_owned(), config.listeners[0].host.clone())
+        (identity(&config).1.to_owned(), config.listeners[0].host.clone().unwrap_or_default())
     };
     for file in ["num.partitions=3", "port=9000"] {
         assert_eq!(loaded(file, &["milena-data"]), ("milena-data".to_owned(), "127.0.0.1".to_owned()), "{file}");

@@ -3,6 +3,7 @@
 //! Between requests the task keeps polling with its partitions paused. The instance therefore takes part in rebalances while its
 //! caller is busy, and holds no fetched records. Only a fetch resumes the partitions.
 
+use std::collections::BTreeSet;
 use std::collections::{BTreeSet, HashSet};
 use std::future::ready;
 use std::sync::Arc;
@@ -10,12 +11,13 @@ use std::time::{Duration, Instant};
 
 use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
-use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{watch, Notify, OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::command::{Command, Creation, Fetch, Seek};
 use super::commits::AutoCommits;
 use super::{Instances, Key, probe, records};
+use crate::access::Access;
 use crate::callers::Clients;
 use crate::failure::{Code, Result};
 use crate::format::Format;
@@ -36,7 +38,10 @@ type Responder = oneshot::Sender<Result<Reply>>;
 pub(super) struct Request {
     pub(super) command: Command,
     pub(super) clients: Arc<Clients>,
+    pub(super) access: Access,
     pub(super) arrived: Instant,
+    /// Changes when a newer request for the instance arrives.
+    pub(super) newer: watch::Receiver<u64>,
     pub(super) reply: Responder,
 }
 
@@ -154,12 +159,12 @@ impl Instance {
     }
 
     async fn serve(&mut self, request: Request) {
-        let Request { command, clients, arrived, reply } = request;
+        let Request { command, clients, access, arrived, newer, reply } = request;
         if matches!(command, Command::Subscribe(_) | Command::SubscribeToPattern(_) | Command::Assign(_) | Command::Seek(_)) {
             self.error = None;
         }
         let result = match command {
-            Command::Fetch(fetch) => return self.fetch(&fetch, clients, arrived, reply).await,
+            Command::Fetch(fetch) => return self.fetch(&fetch, (clients, access), (arrived, newer), reply).await,
             Command::Delete | Command::Unsubscribe => self.unsubscribe(arrived).await,
             Command::Subscribe(topics) if topics.is_empty() => self.unsubscribe(arrived).await,
             Command::Subscribe(topics) => self.set_source(|consumer| consumer.subscribe(&topics), Source::Topics(topics.clone())),
@@ -175,7 +180,7 @@ impl Instance {
         drop(reply.send(result));
     }
 
-    async fn fetch(&mut self, fetch: &Fetch, clients: Arc<Clients>, arrived: Instant, mut reply: Responder) {
+    async fn fetch(&mut self, fetch: &Fetch, (clients, access): (Arc<Clients>, Access), (arrived, mut newer): (Instant, watch::Receiver<u64>), mut reply: Responder) {
         let content_type = match records_type(&fetch.accepted, self.format) {
             Ok(content_type) => content_type,
             Err(failure) => return drop(reply.send(Err(failure))),
@@ -184,6 +189,8 @@ impl Instance {
         let polled = tokio::select! {
             biased;
             () = reply.closed() => return,
+            // A gateway may keep the connection of a caller who has given up, and records sent there would be lost.
+            Ok(()) = newer.changed() => Ok(Vec::new()),
             polled = self.poll(fetch, &clients, arrived) => polled,
             () = instances.stopping() => Ok(Vec::new()),
         };
@@ -192,6 +199,11 @@ impl Instance {
             Ok(records) => records,
             Err(failure) => return drop(reply.send(Err(failure))),
         };
+        let topics: BTreeSet<&str> = records.iter().map(ConsumerRecord::topic).collect();
+        if let Err(failure) = access.require_reading(&clients, topics.into_iter().map(str::to_owned).collect()).await {
+            self.put_back(&records);
+            return drop(reply.send(Err(failure)));
+        }
         let wanted = if instances.unsent.is_tight() { short_prefix(&records) } else { &records };
         let rendered = records::render(wanted, self.format, clients).await;
         let count = rendered.as_ref().map_or(0, |rendered| rendered.count);

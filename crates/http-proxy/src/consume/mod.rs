@@ -63,6 +63,8 @@ struct Entry {
     requests: mpsc::Sender<Request>,
     /// The token with which the consumer logs in the next time.
     token: Option<SharedToken>,
+    /// Counts the requests, so that a waiting fetch notices a newer one.
+    arrivals: watch::Sender<u64>,
 }
 
 impl Instances {
@@ -124,7 +126,7 @@ pub(crate) fn create(instances: &Arc<Instances>, call: &Call, base_url: &str) ->
     }
     let permit = Arc::clone(&instances.permits).try_acquire_owned().map_err(|_| too_many_instances(instances))?;
     let (requests, queue) = mpsc::channel(MAX_QUEUED);
-    table.insert(key.clone(), Entry { requests, token });
+    table.insert(key.clone(), Entry { requests, token, arrivals: watch::Sender::default() });
     drop(table);
     let encode = |text| utf8_percent_encode(text, RESERVED);
     let base_uri = format!("{base_url}/consumers/{}/instances/{}", encode(&key.group), encode(&key.name));
@@ -141,7 +143,12 @@ pub(crate) async fn call(instances: &Instances, operation: InstanceOperation, ca
     }
     let command = Command::parse(operation, &call, instances.settings.commit_offset)?;
     let (reply, replied) = oneshot::channel();
-    let request = Request { command, clients: Arc::clone(&call.clients), arrived: call.arrived, reply };
+    if !matches!(command, Command::Delete | Command::Unsubscribe | Command::Subscription | Command::Assignment) {
+        call.access.require_group(&call.clients, &key.group).await?;
+    }
+    entry.arrivals.send_modify(|count| *count += 1);
+    let (clients, access, newer) = (Arc::clone(&call.clients), call.access.clone(), entry.arrivals.subscribe());
+    let request = Request { command, clients, access, arrived: call.arrived, newer, reply };
     drop(call);
     entry.requests.try_send(request).map_err(|error| match error {
         TrySendError::Full(_) => Code::TooManyRequests.because(format_args!("{MAX_QUEUED} requests are waiting for this instance already")),
@@ -153,7 +160,8 @@ pub(crate) async fn call(instances: &Instances, operation: InstanceOperation, ca
 
 fn not_found() -> Failure {
     Code::InstanceNotFound
-        .because("The proxy has no such consumer instance. An instance ends when it is idle or its proxy stops; create it again")
+        .because("The proxy has no such consumer instance. Send its requests to its base_uri, because no other proxy has it. An instance \
+             ends when it is idle or its proxy stops; then create it again")
 }
 
 fn too_many_instances(instances: &Instances) -> Failure {

@@ -1,7 +1,7 @@
 //! Sends the records of a request in their order, and waits for each result. `v2` and `v3` read and write the two APIs' JSON, and
 //! `webhook` stores a request as it is.
 
-mod excluded_headers;
+mod stored_headers;
 pub(crate) mod v2;
 pub(crate) mod v3;
 pub(crate) mod webhook;
@@ -15,7 +15,7 @@ use milena_client::{Delivery, ProducerRecord, RecordMetadata};
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
-pub(crate) use self::excluded_headers::ExcludedHeaders;
+pub(crate) use self::stored_headers::StoredHeaders;
 use crate::callers::Clients;
 use crate::failure::{Code, Failure, Result};
 use crate::metadata;

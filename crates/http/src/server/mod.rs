@@ -11,7 +11,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::Response;
+pub use http::Request;
+pub use http::request::Parts;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 pub use hyper::service::{Service, service_fn};

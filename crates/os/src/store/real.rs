@@ -94,6 +94,9 @@ impl RealStore {
                 Ok(Ok(response)) => Ok(response),
                 Ok(Err(Error::NotFound { source, .. })) if !source.to_string().contains("NoSuchBucket") => Err(StoreError::NotFound(name)),
                 Ok(Err(Error::AlreadyExists { .. } | Error::Precondition { .. })) if is_create => Err(StoreError::Exists(name)),
+                Ok(Err(error @ (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }))) => {
+                    Err(StoreError::Denied(format!("{} (object {name})", describe(&error))))
+                }
                 Ok(Err(error)) => Err(StoreError::Failed(format!("{} (object {name})", describe(&error)))),
                 Err(_) => Err(StoreError::Failed(format!("no response within {} s (object {name})", REQUEST_TIMEOUT.as_secs()))),
             }

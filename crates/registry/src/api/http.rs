@@ -1,7 +1,7 @@
 //! Translates between HTTP and the routes.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use milena_admin::audit::User;
+use milena_gateway::EncodingError;
 use milena_http::server::{Event, IncomingRequest, Mode, PeerCertificate, Server, service_fn};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ use super::Call;
 use super::reply::{self, Reply};
 use super::route::Route;
 use crate::access::{Authority, Session};
-use crate::failure::{Code, Result};
+use crate::failure::{Code, Failure, Result};
 use crate::rules::Query;
 use crate::{App, health, metrics, subject};
 
@@ -33,7 +34,7 @@ const SMALL_BODY_BYTES: usize = 32 << 10;
 pub(crate) const MAX_BUFFERED_BYTES: usize = 8 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
+pub(crate) async fn serve(socket: TcpListener, app: Arc<App>, stop: impl Future<Output = ()>) {
     let mut server = Server::new(Mode::Persistent, log);
     if let Some(certificate) = app.certificate.clone() {
         server = server.reloading_tls(move || certificate.config());
@@ -44,12 +45,16 @@ pub(crate) async fn serve(socket: TcpListener, app: Arc<App>) {
             if request.method() == "GET" && request.uri().path() == "/metrics" {
                 return Ok(response(Ok(metrics::render(&app).await.into()), "text/plain; version=0.0.4"));
             }
-            let response = response(Box::pin(handle(&app, request)).await, CONTENT_TYPE);
+            let deletes_context = request.method() == "DELETE" && matches!(segments(request.uri().path()).as_deref(), Ok([first, _]) if first == "contexts");
+            let mut response = response(Box::pin(handle(&app, request)).await, CONTENT_TYPE);
+            if deletes_context && response.status() == StatusCode::OK {
+                (*response.status_mut(), *response.body_mut()) = (StatusCode::NO_CONTENT, Body::empty());
+            }
             app.metrics.count_response(response.status().as_u16());
             Ok::<_, Infallible>(response)
         }
     });
-    server.serve(socket, service).await;
+    server.serve_until(socket, service, stop).await;
 }
 
 fn log(event: Event) {
@@ -63,13 +68,16 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
     let (parts, body) = request.into_parts();
     let segments = segments(parts.uri.path())?;
     // The body is read first, because closing a connection with unread data can discard the response.
-    let (body, _permit) = read_body(app, Body::new(body)).await?;
+    let (body, _permit) = read_body(app, Body::new(body), &parts).await?;
     // Health probes need no login.
-    if segments == ["health"] && parts.method == "GET" {
+    if segments == ["health"] && (parts.method == "GET" || parts.method == "HEAD") {
         return health::check(app).await.map(|()| "{}".into());
+    } else if segments.is_empty() && parts.method == "OPTIONS" {
+        return Ok("{}".into());
     }
-    let address = parts.extensions.get::<SocketAddr>().map(SocketAddr::ip);
-    let session = if segments.is_empty() { Ok(None) } else { authenticate(app, &parts).await };
+    let caller = app.gateways.caller(&parts).map_err(|error| Code::BadRequest.because(error))?;
+    let address = Some(caller);
+    let session = if segments.is_empty() { Ok(None) } else { authenticate(app, &parts, caller).await };
     if let Some(failure) = session.as_ref().err().filter(|_| parts.headers.contains_key(header::AUTHORIZATION)) {
         app.note_refusal(User::new(None, address), None, failure).await;
     }
@@ -100,34 +108,43 @@ async fn handle(app: &Arc<App>, request: IncomingRequest) -> Result<Body> {
 }
 
 /// `None` if everyone may do everything. A password or token takes precedence over a certificate.
-async fn authenticate(app: &App, parts: &Parts) -> Result<Option<Session>> {
+async fn authenticate(app: &App, parts: &Parts, address: IpAddr) -> Result<Option<Session>> {
     let authorization = text(parts, header::AUTHORIZATION);
     let certificate = parts.extensions.get::<PeerCertificate>();
     let authority = match (&app.logins, &app.certificate_logins) {
         (Some(logins), Some(_)) if authorization.is_some() || certificate.is_none() => {
-            Authority::Cluster(logins.authenticate(authorization).await?)
+            Authority::Cluster(logins.authenticate(authorization, address).await?)
         }
-        (Some(logins), None) => Authority::Cluster(logins.authenticate(authorization).await?),
+        (Some(logins), None) => Authority::Cluster(logins.authenticate(authorization, address).await?),
         (_, Some(logins)) => Authority::Acls(logins.authenticate(certificate).await?),
         (None, None) => return Ok(None),
     };
-    let peer = parts.extensions.get::<SocketAddr>().expect("the server adds the peer's address");
-    Ok(Some(Session::new(authority, peer.ip(), Arc::clone(&app.topic))))
+    Ok(Some(Session::new(authority, address, Arc::clone(&app.topic))))
 }
 
 /// The permit stands for the body's memory until the response is ready.
-async fn read_body(app: &App, body: Body) -> Result<(Bytes, SemaphorePermit<'_>)> {
+async fn read_body<'a>(app: &'a App, body: Body, parts: &Parts) -> Result<(Bytes, SemaphorePermit<'a>)> {
+    let is_gzip = milena_gateway::is_gzip(parts);
     let permits = |bytes: usize| if bytes <= SMALL_BODY_BYTES { 0 } else { bytes };
-    let declared = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(MAX_BODY_BYTES);
+    let declared = body.size_hint().upper().filter(|_| is_gzip != Ok(true)).and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(MAX_BODY_BYTES);
     let permit = timeout(BODY_TIMEOUT, app.bodies.acquire_many(permits(declared).try_into().expect("it is at most the limit"))).await;
     let mut permit = permit.ok().and_then(|it| it.ok()).ok_or_else(super::busy)?;
     let body = timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await;
     let body = body.map_err(|_| Code::RequestTimeout.because("The request body did not arrive in time"))?;
     let body =
         body.map_err(|_| Code::TooLarge.because(format_args!("The request body is incomplete or has more than {MAX_BODY_BYTES} bytes")))?;
-    // A chunked body has no declared length.
+    let body = if is_gzip.map_err(undecodable)? { milena_gateway::gunzip(&body, MAX_BODY_BYTES).map_err(undecodable)?.into() } else { body };
+    // A chunked or compressed body has no declared length.
     drop(permit.split(permit.num_permits().saturating_sub(permits(body.len()))));
     Ok((body, permit))
+}
+
+fn undecodable(error: EncodingError) -> Failure {
+    match error {
+        EncodingError::Unsupported => Code::UnsupportedMediaType.because(error),
+        EncodingError::Malformed => Code::BadRequest.because(error),
+        EncodingError::TooLarge(_) => Code::TooLarge.because(error),
+    }
 }
 
 /// Leading and trailing slashes are ignored. An empty segment inside the path is kept, so it matches no subject.

@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use super::times::Temporal;
 use super::{Avro, Field, Id, Kind, Name};
 use crate::MAX_DEPTH;
 use crate::error::shortened;
@@ -81,6 +82,10 @@ impl Comparison<'_> {
             _ => match (ours.decimal(), theirs.decimal()) {
                 (Some((_, scale)), Some((_, written))) if scale != written => {
                     ("DECIMAL_SCALE_CHANGED", format!("the reader's decimal has scale {scale} and the writer's {written}"))
+                }
+                _ if Temporal::of(ours).zip(Temporal::of(theirs)).is_some_and(|(ours, theirs)| !ours.has_unit_of(theirs)) => {
+                    let [ours, theirs] = [ours, theirs].map(|node| node.logical_type().unwrap_or_default());
+                    ("TIME_UNIT_CHANGED", format!("the reader's {ours} counts other units than the writer's {theirs}"))
                 }
                 _ => return true,
             },

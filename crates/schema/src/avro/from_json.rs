@@ -199,12 +199,12 @@ fn bytes(json: &Json) -> Option<Vec<u8>> {
     }
 }
 
-/// The bytes that `text` stands for in Avro's JSON encoding. `None` if they exceed the precision, or if `text` is a numeral with a point,
+/// The bytes that `text` stands for in Avro's JSON encoding. `None` if they exceed the precision, or if `text` is a numeral,
 /// as the tools print a decimal: its characters would be stored as another number.
 fn standard_decimal(node: &Node, text: &str) -> Option<Vec<u8>> {
     let (precision, _) = node.decimal()?;
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-    let is_numeral = text.trim_start_matches('-').split_once('.').is_some_and(|(whole, fraction)| is_digits(whole) && is_digits(fraction));
+    let is_numeral = text.strip_prefix('-').unwrap_or(text).splitn(2, '.').all(is_digits);
     let bytes: Vec<u8> = text.chars().map(|character| u8::try_from(character).ok()).collect::<Option<_>>()?;
     let has_its_size = match node.kind {
         Kind::Fixed { size, .. } => bytes.len() == size,

@@ -12,13 +12,14 @@ struct Printer<'a> {
     first_defined: Id,
     normalizes: bool,
     sorts_properties: bool,
+    omits_generator_options: bool,
     printed: HashSet<Id>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
 enum Form {
     Written,
-    SortedProperties,
+    Comparable,
     Normalized,
 }
 
@@ -36,12 +37,12 @@ impl Avro {
     }
 
     pub(crate) fn comparable_text(&self) -> Option<String> {
-        self.print(0, Form::SortedProperties)
+        self.print(0, Form::Comparable)
     }
 
     fn print(&self, first_defined: Id, form: Form) -> Option<String> {
         let (normalizes, sorts_properties) = (form == Form::Normalized, form != Form::Written);
-        let mut printer = Printer { avro: self, first_defined, normalizes, sorts_properties, printed: HashSet::new() };
+        let mut printer = Printer { avro: self, first_defined, normalizes, sorts_properties, omits_generator_options: form == Form::Comparable, printed: HashSet::new() };
         printer.schema(self.root, "", 0).map(|json| json.to_string())
     }
 }
@@ -76,7 +77,7 @@ impl Printer<'_> {
                 default.iter().for_each(|default| json.push("default", default.as_str()));
             }
             Kind::Fixed { size, .. } => json.push("size", Json::Number(size.to_string())),
-            _ if node.properties.members().is_empty() => return Some(type_name.into()),
+            _ if !node.properties.members().iter().any(|(name, _)| self.prints(name)) => return Some(type_name.into()),
             _ => {}
         }
         self.properties(&node.properties, &mut json);
@@ -118,7 +119,12 @@ impl Printer<'_> {
 
     fn properties(&self, properties: &Json, json: &mut Json) {
         let properties = if self.sorts_properties { properties.clone().sorted() } else { properties.clone() };
-        properties.members().iter().for_each(|(name, value)| json.push(name, value.clone()));
+        properties.members().iter().filter(|(name, _)| self.prints(name)).for_each(|(name, value)| json.push(name, value.clone()));
+    }
+
+    /// Java's code generator adds `avro.java.string` to the schema in each class.
+    fn prints(&self, property: &str) -> bool {
+        !self.omits_generator_options || property != "avro.java.string"
     }
 
     fn aliases(&self, mut aliases: Vec<String>, json: &mut Json) {

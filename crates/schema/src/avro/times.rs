@@ -49,6 +49,10 @@ impl Temporal {
         Some(Self { meaning, unit_nanos })
     }
 
+    pub(super) fn has_unit_of(self, other: Self) -> bool {
+        self.unit_nanos == other.unit_nanos
+    }
+
     /// The `count` of the units of `written` in this type's units. `None` if the types mean different things, or it would be rounded.
     #[cfg(feature = "client")]
     pub(super) fn convert(self, written: Self, count: i64) -> Option<i64> {

@@ -70,12 +70,17 @@ impl Protobuf {
         print::file(&self.written, Style::Normalized(self.resolved.parent_pool()))
     }
 
-    /// The sorted and the qualified text, in which equal options have equal spellings.
+    /// The sorted and the qualified text, in which equal options have equal spellings. The latter lacks the standard options of the file,
+    /// such as `java_package`, which only code generators read, and which they set as they like.
     pub(crate) fn comparable_texts(&self) -> (String, String) {
         let pool = self.resolved.parent_pool();
         let respelled = self.respelled();
         let file = respelled.as_ref().unwrap_or(&self.written);
-        (print::file(file, Style::Normalized(pool)), print::file(file, Style::Qualified(pool)))
+        let mut plain = file.clone();
+        let mut custom = plain.options.take().map(|options| options.uninterpreted_option).unwrap_or_default();
+        custom.retain(|option| option.name.first().is_some_and(|part| part.is_extension));
+        plain.options.get_or_insert_default().uninterpreted_option = custom;
+        (print::file(file, Style::Normalized(pool)), print::file(&plain, Style::Qualified(pool)))
     }
 
     /// The file as a serializer's descriptor has it, if that can differ from the text in the spelling of options.

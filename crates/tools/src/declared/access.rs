@@ -37,8 +37,8 @@ pub(crate) struct DeclaredAccess {
     pub(super) acls: BTreeMap<Acl, String>,
     /// The beginnings of the principals whose access is removed where the file does not list it.
     pub(super) prune: Vec<String>,
-    /// Whether declaring something for a principal outside `prune` is an error instead of a warning.
-    pub(super) is_strict: bool,
+    /// `None` unless the file states it.
+    strict: Option<bool>,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -71,10 +71,20 @@ impl DeclaredAccess {
         Self { origin, ..Self::default() }
     }
 
+    /// Whether declaring something of another team is an error instead of a warning. A file with `prune` says which team it belongs to.
+    pub(super) fn is_strict(&self) -> bool {
+        self.strict.unwrap_or(!self.prune.is_empty())
+    }
+
+    /// Whether it states `strict = true`.
+    pub(super) fn is_explicitly_strict(&self) -> bool {
+        self.strict == Some(true)
+    }
+
     /// Takes `users`, `user_groups`, `prune` or `strict`.
     pub(super) fn add(&mut self, section: &Entry, origin: &dyn Fn(usize) -> String) -> Result<(), Fault> {
         if section.key == "strict" {
-            self.is_strict = flag(section)?;
+            self.strict = Some(flag(section)?);
             return Ok(());
         }
         if section.key == "prune" {

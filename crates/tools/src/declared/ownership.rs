@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use milena_client::admin::{AclPatternType, AclResource, AclResourceType};
+use milena_client::admin::{AclPatternType, AclPermissionType, AclResource, AclResourceType};
 
 use super::access::{ALL_USERS, DeclaredAccess, DeclaredPrincipal, USER_PREFIX};
 use super::{Declaration, DeclarationError};
@@ -52,6 +52,11 @@ fn add_principal(merged: &mut DeclaredAccess, principal: String, declared: Decla
     Ok(())
 }
 
+fn covers(resource: &AclResource, topic: &str) -> bool {
+    let matches = if resource.pattern == AclPatternType::Prefixed { topic.starts_with(&resource.name) } else { [topic, "*"].contains(&&*resource.name) };
+    resource.kind == AclResourceType::Topic && matches
+}
+
 fn has_settings(declared: &DeclaredPrincipal) -> bool {
     declared.password.is_some() || !declared.quotas.is_empty()
 }
@@ -63,11 +68,12 @@ impl<'a> Review<'a> {
         let files: Vec<File<'a>> = self.declarations.iter().enumerate().filter_map(with_access).collect();
         let mut grants = BTreeSet::new();
         for file in &files {
+            self.check_topics(*file, &files)?;
             for (principal, declared) in &file.access.principals {
                 let stronger = files.iter().filter(|other| other.claim(principal) > file.claim(principal));
                 match stronger.max_by_key(|other| (other.claim(principal), other.declares(principal))) {
                     // Files without `prune` may also be the parts of one owner's list of users.
-                    Some(owner) if file.is_limited() || owner.access.is_strict || owner.declares(principal) => {
+                    Some(owner) if file.is_limited() || owner.access.is_explicitly_strict() || owner.declares(principal) => {
                         let is_listed = files.iter().any(|it| it.claim(principal) == owner.claim(principal) && it.declares(principal));
                         self.check_grant(*file, *owner, principal, declared)?;
                         if !is_listed && principal.starts_with(USER_PREFIX) && principal != ALL_USERS {
@@ -86,6 +92,28 @@ impl<'a> Review<'a> {
             }
         }
         Ok(grants)
+    }
+
+    /// A team's file neither allows access to the topics of another team's file, nor declares their subjects. That file grants them.
+    fn check_topics(&mut self, file: File<'_>, files: &[File<'a>]) -> Result<(), DeclarationError> {
+        // A file whose `prune` covers the other one's is the platform's.
+        let is_above = |other: &File<'_>| other.access.prune.iter().all(|prefix| file.claim(prefix).is_some());
+        let declarations = self.declarations;
+        for owner in files.iter().filter(|other| file.is_limited() && !is_above(other)) {
+            for topic in &declarations[owner.index].topics {
+                let (name, owner) = (&topic.name, owner.name());
+                // `check_grant` has the ACLs of other teams' principals.
+                let mut own = file.access.acls.iter().filter(|(acl, _)| file.claim(&acl.principal).is_some());
+                if let Some((_, origin)) = own.find(|(acl, _)| acl.permission == AclPermissionType::Allow && covers(&acl.resource, name)) {
+                    self.object(file, origin, format!("{owner} declares the topic {name}, so only that file can grant it; move this ACL there"))?;
+                }
+                let schemas = &declarations[file.index].schemas;
+                if let Some(schema) = ["key", "value"].iter().find_map(|part| schemas.get(&format!("{name}-{part}"))) {
+                    self.object(file, &schema.origin, format!("{owner} declares the topic {name}, so only that file can declare its subjects"))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn check_grant(
@@ -119,10 +147,10 @@ impl<'a> Review<'a> {
 
     /// An error in a strict file, and otherwise a warning.
     fn object(&mut self, file: File<'_>, origin: &str, problem: String) -> Result<(), DeclarationError> {
-        if file.access.is_strict {
+        if file.access.is_strict() {
             return Err(DeclarationError { origin: origin.to_owned(), problem });
         }
-        self.warnings.push(format!("{origin}: {problem}; `strict = true` would refuse this"));
+        self.warnings.push(format!("{origin}: {problem}"));
         Ok(())
     }
 }
@@ -139,7 +167,7 @@ impl File<'_> {
 
     /// Whether it says which principals are its own.
     fn is_limited(&self) -> bool {
-        self.access.is_strict || !self.access.prune.is_empty()
+        self.access.is_strict() || !self.access.prune.is_empty()
     }
 
     fn name(&self) -> &str {

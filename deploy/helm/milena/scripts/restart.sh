@@ -1,11 +1,13 @@
 # shellcheck shell=sh disable=SC2154,SC1091,SC2086,SC2317
-# Restarts the outdated pods. $CONNECTION and $ACCEPTED are lists of flags.
+# Restarts the outdated pods, and then applies the topics. $CONNECTION and $ACCEPTED are lists of flags.
 . /etc/milena/pods
 
-# Helm runs no further hook after a failed one, and a change of the topics may be the remedy, as for full disks.
-apply_topics_after_failure() {
+# A change of the topics may be the remedy for a failed restart, as with full disks.
+apply_topics() {
     status=$?
-    if [ $status != 0 ] && [ -e /etc/milena-topics/apply ] && [ "$(wanted_revision)" = "${REVISION:-}" ]; then
+    [ -e /etc/milena-topics/apply ] || exit $status
+    [ $status != 0 ] || exec /bin/sh -eu /etc/milena-topics/apply
+    if [ "$(wanted_revision)" = "${REVISION:-}" ]; then
         echo "The restart has failed. Applying the topics and users nevertheless."
         PATIENCE=0 /bin/sh -eu /etc/milena-topics/apply || :
     fi
@@ -76,7 +78,7 @@ watch_restart() {
     done
 }
 
-trap apply_topics_after_failure EXIT
+trap apply_topics EXIT
 REVISION=$(wanted_revision)
 export REVISION
 survey

@@ -1,5 +1,5 @@
 # shellcheck shell=sh disable=SC2154,SC2094
-# Creates the Secrets of a secured installation that are missing. It never changes one. The Job defines `api` before this text.
+# Creates the Secrets that are missing. It never changes one. The Job defines `api` before this text.
 core=/api/v1/namespaces/$NAMESPACE
 umask 077
 cd "$(mktemp -d -p /dev/shm)" || exit
@@ -28,13 +28,14 @@ extract() {
 }
 
 # create SECRET FILE...: the Secret has no owner, so it outlives the release, as the volumes do.
+# It lacks the label of the release, by which Argo CD would take it for an object to prune.
 create() {
     secret=$1
     shift
     for key in "$@"; do
         jq --null-input --arg key "$key" --rawfile value "$key" '{($key): $value}'
-    done | jq --slurp --arg name "$secret" '{metadata: {name: $name, labels: {"app.kubernetes.io/name": "milena-secrets",
-        "app.kubernetes.io/instance": env.NAME}}, stringData: add}' >request.json
+    done | jq --slurp --arg name "$secret" '{metadata: {name: $name, labels: {"app.kubernetes.io/name": "milena-secrets"}},
+        stringData: add}' >request.json
     printf 'Authorization: Bearer %s\n' "$(cat "$account/token")" |
         curl --silent --show-error --fail --globoff --noproxy '*' --max-time 30 --cacert "$account/ca.crt" --header @- \
             --json @request.json --output "$secret.json" "https://$server:$KUBERNETES_SERVICE_PORT$core/secrets"
@@ -83,7 +84,18 @@ check_password() {
 }
 
 fetch configmaps "$NAME"
-is_missing "$NAME" || [ "$(jq '.metadata.annotations["milena/security"]' "$NAME.json")" != null ] || refuse "$REFUSAL"
+if [ -n "$SECURED" ] && ! is_missing "$NAME"; then
+    [ "$(jq '.metadata.annotations["milena/security"]' "$NAME.json")" != null ] || refuse "$REFUSAL"
+fi
+
+fetch secrets "$NAME-metrics"
+if is_missing "$NAME-metrics"; then
+    new_password
+    printf prometheus >username
+    create "$NAME-metrics" username password
+fi
+check_password "$NAME-metrics"
+[ -n "$SECURED" ] || exit 0
 
 if [ -n "$NODE_HOSTS" ]; then ensure_certificate "$NAME" serverAuth,clientAuth "$NODE_HOSTS"; fi
 if [ -n "$CONSOLE_HOSTS" ]; then ensure_certificate "$NAME-console" serverAuth "$CONSOLE_HOSTS"; fi

@@ -36,7 +36,7 @@
 {{- if and (($values.external).bootstrap).enabled (not $values.external.enabled) -}}
   {{- fail "external.bootstrap.enabled needs external.enabled" -}}
 {{- end -}}
-{{- if ($values.security).enabled -}}
+{{- if include "milena.secured" . -}}
   {{- range $listener, $protocol := dict "client" "SASL_SSL" "internal" "SSL" "external" "SASL_SSL" -}}
     {{- if ne (get $protocols $listener) $protocol }}{{ fail (printf "remove protocols.%s: security.enabled sets it to %s" $listener $protocol) }}{{ end -}}
   {{- end -}}
@@ -88,10 +88,14 @@
 {{- if and $clusterId (ne $clusterId (include "milena.clusterId" .)) -}}
   {{- fail (printf "the cluster ID cannot change; set clusterId=%s" $clusterId) -}}
 {{- end -}}
+{{- /* A list is empty only under `helm template`, where the installation may be an old one. The Job NAME-check decides there. */ -}}
+{{- if and (not $config) (lookup "v1" "ConfigMap" $namespace "") -}}
+  {{- with include "milena.openListenerRefusal" . }}{{ fail . }}{{ end -}}
+{{- end -}}
 {{- if $config -}}
   {{- $wasSecured := dig "metadata" "annotations" "milena/security" "" $config -}}
-  {{- if and .Values.security.enabled (not $wasSecured) }}{{ fail (include "milena.securityRefusal" .) }}{{ end -}}
-  {{- if and $wasSecured (not .Values.security.enabled) }}{{ fail "this upgrade would turn security off; set security.enabled=true" }}{{ end -}}
+  {{- if and (include "milena.secured" .) (not $wasSecured) }}{{ fail (include "milena.securityRefusal" .) }}{{ end -}}
+  {{- if and $wasSecured (not (include "milena.secured" .)) }}{{ fail "this upgrade would turn security off; set security.enabled=true" }}{{ end -}}
 {{- end -}}
 {{- with dig "data" "server.properties" "" $config -}}
   {{- $voters := include "milena.option" (list "controller.quorum.voters" .) -}}

@@ -111,7 +111,7 @@ inter.broker.listener.name=INTERNAL
 listener.security.protocol.map=CLIENT:{{ $protocols.client }},INTERNAL:{{ $protocols.internal }},CONTROLLER:{{ $protocols.internal }}
 {{- if .Values.external.enabled }},EXTERNAL:{{ $protocols.external }}{{ end }}
 controller.quorum.voters={{ include "milena.voters" . }}
-{{- include "milena.lines" (mergeOverwrite $defaults (include "milena.securityOptions" . | fromJson) (omit .Values.config (ternary "super.users" "" .Values.security.enabled))) }}
+{{- include "milena.lines" (mergeOverwrite $defaults (include "milena.securityOptions" . | fromJson) (omit .Values.config (ternary "super.users" "" (eq (include "milena.secured" .) "true")))) }}
 {{- end }}
 
 {{/*
@@ -146,7 +146,7 @@ fi
 {{- if include "milena.servesHttp" . }}
 rm -f /dev/shm/readiness
 {{- end }}
-{{- if .Values.security.enabled }}
+{{- if include "milena.secured" . }}
 admin="SCRAM-SHA-512=[name=admin,password=$(cat /etc/milena-admin/password)]"
 registry="SCRAM-SHA-512=[name=milena-registry,password=$(cat /etc/milena-registry/password)]"
 export STORAGE_FORMAT_ARGS="${STORAGE_FORMAT_ARGS:-} --add-scram=$admin --add-scram=$registry"

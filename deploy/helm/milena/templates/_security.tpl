@@ -1,25 +1,52 @@
+{{/* Not empty if the chart secures the cluster, which it does by default unless the values state a protocol. */}}
+{{- define "milena.secured" -}}
+{{- if kindIs "bool" .Values.security.enabled -}}
+  {{- if .Values.security.enabled }}true{{ end -}}
+{{- else if not (values .Values.protocols | compact) -}}
+true
+{{- end -}}
+{{- end }}
+
+{{/* Not empty if the metrics need the password in the Secret NAME-metrics. */}}
+{{- define "milena.guardsMetrics" -}}
+{{- $isOpen := eq (include "milena.protocols" . | fromJson).client "PLAINTEXT" -}}
+{{- if not (or $isOpen (hasKey .Values.config "milena.metrics.security.protocol")) }}true{{ end -}}
+{{- end }}
+
+{{/* Why a new installation is refused, if its values secure one listener and leave another open without saying so. */}}
+{{- define "milena.openListenerRefusal" -}}
+{{- $stated := .Values.protocols -}}
+{{- if and (not (include "milena.secured" .)) (without (values $stated | compact) "PLAINTEXT") -}}
+  {{- $missing := list -}}
+  {{- range list "client" "internal" }}{{ if not (get $stated .) }}{{ $missing = append $missing (print "protocols." .) }}{{ end }}{{ end -}}
+  {{- with $missing -}}
+set {{ join " and " . }} too: a listener without a stated protocol would let every pod in. State PLAINTEXT if that is what you want
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
 {{/* The protocols of the listeners, as JSON. */}}
 {{- define "milena.protocols" -}}
 {{- $defaults := dict "client" "PLAINTEXT" "internal" "PLAINTEXT" "external" "" -}}
-{{- if .Values.security.enabled }}{{ $defaults = dict "client" "SASL_SSL" "internal" "SSL" "external" "SASL_SSL" }}{{ end -}}
+{{- if include "milena.secured" . }}{{ $defaults = dict "client" "SASL_SSL" "internal" "SSL" "external" "SASL_SSL" }}{{ end -}}
 {{- range $listener, $protocol := .Values.protocols }}{{ if $protocol }}{{ $defaults = set $defaults $listener $protocol }}{{ end }}{{ end -}}
 {{- toJson $defaults -}}
 {{- end }}
 
 {{/* Not empty if cert-manager issues the certificates. */}}
 {{- define "milena.hasIssuer" -}}
-{{- if or .Values.certificate.enabled (and .Values.security.enabled .Values.certificate.issuerRef.name) }}true{{ end -}}
+{{- if or .Values.certificate.enabled (and (include "milena.secured" .) .Values.certificate.issuerRef.name) }}true{{ end -}}
 {{- end }}
 
 {{/* Not empty if the Secret NAME-tls holds the nodes' certificate. */}}
 {{- define "milena.hasCertificate" -}}
-{{- if or .Values.certificate.enabled .Values.security.enabled }}true{{ end -}}
+{{- if or .Values.certificate.enabled (include "milena.secured" .) }}true{{ end -}}
 {{- end }}
 
 {{/* `config`, with the options of `security.enabled` below it, as JSON. */}}
 {{- define "milena.securityOptions" -}}
 {{- $options := dict -}}
-{{- if .Values.security.enabled -}}
+{{- if include "milena.secured" . -}}
   {{- $options = dict "sasl.enabled.mechanisms" "SCRAM-SHA-512" "milena.metrics.security.protocol" "SSL" "ssl.allow.san.changes" "true" -}}
   {{- $_ := set $options "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" -}}
   {{- range list "internal" "controller" }}{{ $_ = set $options (printf "listener.name.%s.ssl.client.auth" .) "required" }}{{ end -}}
@@ -40,7 +67,7 @@
   {{- end -}}
 {{- end -}}
 {{- $options = mergeOverwrite $options .Values.config -}}
-{{- if .Values.security.enabled -}}
+{{- if include "milena.secured" . -}}
   {{- $users := list (printf "User:CN=%s" (include "milena.name" .)) "User:admin" "User:milena-registry" (get .Values.config "super.users") -}}
   {{- $options = set $options "super.users" (compact $users | join ";") -}}
 {{- end -}}
@@ -65,7 +92,7 @@
 {{- $hosts := list (printf "*.%s" (include "milena.domain" .)) -}}
 {{- range list $name (print $name "-nodes") }}{{ $hosts = concat $hosts (include "milena.serviceHosts" (list $ .) | splitList " ") }}{{ end -}}
 {{- $hosts = concat $hosts (.Values.certificate.dnsNames | default list) -}}
-{{- if .Values.security.enabled }}{{ $hosts = concat $hosts (list "localhost" "127.0.0.1") }}{{ end -}}
+{{- if include "milena.secured" . }}{{ $hosts = concat $hosts (list "localhost" "127.0.0.1") }}{{ end -}}
 {{- with .Values.external }}{{ if and .enabled (contains "SSL" (include "milena.protocols" $ | fromJson).external) -}}
   {{- /* A running node refuses a certificate that has lost a name, so those of removed brokers stay. */ -}}
   {{- range $id := concat (until (int $.Values.replicas)) ($.Values.decommissioned | default list) -}}
@@ -96,7 +123,7 @@
 {{- define "milena.caVolume" -}}
 {{- if include "milena.hasCertificate" . }}
 - name: milena-ca
-  secret: { secretName: {{ include "milena.name" . }}-tls, items: [{ key: ca.crt, path: ca.crt }], optional: {{ not .Values.security.enabled }} }
+  secret: { secretName: {{ include "milena.name" . }}-tls, items: [{ key: ca.crt, path: ca.crt }], optional: {{ not (include "milena.secured" .) }} }
 {{- end }}
 {{- end }}
 
@@ -109,9 +136,9 @@
 {{/* The Secret with a Job's client file. Takes the root and the Job's values. */}}
 {{- define "milena.clientSecret" -}}
 {{- $root := first . -}}
-{{- (last .).clientSecret | default (ternary (print (include "milena.name" $root) "-admin") "" $root.Values.security.enabled) -}}
+{{- (last .).clientSecret | default (ternary (print (include "milena.name" $root) "-admin") "" (eq (include "milena.secured" $root) "true")) -}}
 {{- end }}
 
 {{- define "milena.securityRefusal" -}}
-security.enabled cannot change in a running cluster, because its nodes and clients would not understand each other. To secure a cluster, run `helm uninstall {{ .Release.Name }}`, which keeps the volumes, wait until its pods are gone, and install it again with security.enabled=true. See "Securing an existing cluster" in the manual's page on Kubernetes
+this cluster runs without security, which the chart turns on by default; set security.enabled=false to keep it so. Security cannot be turned on in a running cluster, because its nodes and clients would not understand each other. To secure it, run `helm uninstall {{ .Release.Name }}`, which keeps the volumes, wait until its pods are gone, and install it again. See "Securing an existing cluster" in the manual's page on Kubernetes
 {{- end }}

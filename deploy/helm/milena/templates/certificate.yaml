@@ -23,7 +23,7 @@ spec:
 {{- if include "milena.hasIssuer" . }}
 {{- $name := include "milena.name" . }}
 {{ include "milena.certificate" (dict "root" . "name" $name "hosts" (include "milena.nodeHosts" .) "usages" "server auth, client auth") }}
-{{- if and .Values.security.enabled .Values.console.enabled }}
+{{- if and (include "milena.secured" .) .Values.console.enabled }}
 ---
 {{ include "milena.certificate" (dict "root" . "name" (print $name "-console") "hosts" (include "milena.consoleHosts" .) "usages" "server auth") }}
 {{- end }}

@@ -8,7 +8,9 @@ metadata:
   annotations:
     milena/replicas: {{ int .Values.replicas | quote }}
     milena/cluster-id: {{ include "milena.clusterId" . | quote }}
-    {{- if .Values.security.enabled }}
+    # Argo CD does not compare hooks, so it would not notice a change of their values.
+    milena/jobs: {{ list .Values.rollingRestart .Values.topicsJob | toJson | sha256sum | quote }}
+    {{- if include "milena.secured" . }}
     milena/security: "true"
     {{- end }}
 data:
@@ -16,7 +18,7 @@ data:
     {{- include "milena.properties" . | nindent 4 }}
   start: |
     {{- include "milena.start" . | nindent 4 }}
-  {{- if .Values.security.enabled }}
+  {{- if include "milena.secured" . }}
   logins: |
     {{- .Files.Get "scripts/logins.sh" | trim | nindent 4 }}
   {{- end }}

@@ -16,7 +16,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- if and $hasCa (contains "SSL" $protocol) (not (contains " ssl.truststore." $own)) (not (contains " ssl.ca." $own)) }}
 {{- $defaults = merge $defaults (dict "ssl.truststore.type" "PEM" "ssl.truststore.location" "/etc/milena-ca/ca.crt") }}
 {{- end }}
-{{- if .Values.security.enabled }}
+{{- if include "milena.secured" . }}
 {{- $defaults = set $defaults "sasl.mechanism" "SCRAM-SHA-512" }}
 {{- if not (contains " console.ssl.keystore." $own) }}
 {{- $defaults = merge $defaults (dict "console.ssl.keystore.type" "PEM" "console.ssl.keystore.location" "/etc/milena-tls/tls-combined.pem") }}
@@ -73,7 +73,7 @@ spec:
           volumeMounts:
             - { name: config, mountPath: /etc/milena, readOnly: true }
             {{- include "milena.caMount" . | indent 12 }}
-            {{- if .Values.security.enabled }}
+            {{- if include "milena.secured" . }}
             - { name: milena-certificate, mountPath: /etc/milena-tls, readOnly: true }
             {{- end }}
             {{- with .Values.console.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
@@ -81,7 +81,7 @@ spec:
         - name: config
           configMap: { name: {{ $name }} }
         {{- include "milena.caVolume" . | indent 8 }}
-        {{- if .Values.security.enabled }}
+        {{- if include "milena.secured" . }}
         - name: milena-certificate
           secret: { secretName: {{ $name }}-tls }
         {{- end }}

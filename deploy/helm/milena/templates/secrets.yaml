@@ -8,6 +8,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 name: {{ include "milena.name" . }}-secrets
 labels: {{- include "milena.secrets.labels" . | nindent 2 }}
 annotations:
+  argocd.argoproj.io/hook: PreSync
   helm.sh/hook: pre-install,pre-upgrade,pre-rollback
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
@@ -18,9 +19,9 @@ annotations:
 DNS:{{ join ",DNS:" $names.dnsNames }}{{ range $names.ipAddresses }},IP:{{ . }}{{ end }}
 {{- end }}
 
-{{- if .Values.security.enabled }}
+{{- if or (include "milena.secured" .) (include "milena.guardsMetrics" .) }}
 {{- $nodes := include "milena.name" . }}
-{{- $generates := not (include "milena.hasIssuer" .) }}
+{{- $generates := and (include "milena.secured" .) (not (include "milena.hasIssuer" .)) }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "milena.secrets.metadata" . | nindent 2 }}
@@ -32,7 +33,7 @@ rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $nodes }}], verbs: [list] }
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $nodes }}-admin, {{ $nodes }}-registry, {{ $nodes }}-ca, {{ $nodes }}-tls, {{ $nodes }}-console-tls]
+    resourceNames: [{{ $nodes }}-admin, {{ $nodes }}-registry, {{ $nodes }}-metrics, {{ $nodes }}-ca, {{ $nodes }}-tls, {{ $nodes }}-console-tls]
     verbs: [list]
   # Kubernetes cannot limit this verb to names.
   - { apiGroups: [""], resources: [secrets], verbs: [create] }
@@ -68,6 +69,7 @@ spec:
           env:
             - { name: NAME, value: {{ quote $nodes }} }
             - { name: NAMESPACE, value: {{ quote .Release.Namespace }} }
+            - { name: SECURED, value: {{ include "milena.secured" . | quote }} }
             - { name: REFUSAL, value: {{ include "milena.securityRefusal" . | quote }} }
             - name: NODE_HOSTS
               value: "{{ if $generates }}{{ include "milena.secrets.hosts" (include "milena.nodeHosts" .) }}{{ end }}"

@@ -1,8 +1,12 @@
 {{- if .Values.serviceMonitor.enabled }}
 {{- $endpoint := dict "port" "metrics" "scheme" (include "milena.metricsScheme" .) }}
-{{- if and .Values.security.enabled (eq $endpoint.scheme "https") }}
+{{- if and (include "milena.secured" .) (eq $endpoint.scheme "https") }}
 {{- $ca := dict "secret" (dict "name" (print (include "milena.name" .) "-tls") "key" "ca.crt") }}
 {{- $endpoint = set $endpoint "tlsConfig" (dict "ca" $ca "serverName" (include "milena.domain" .)) }}
+{{- end }}
+{{- if include "milena.guardsMetrics" . }}
+{{- $secret := print (include "milena.name" .) "-metrics" }}
+{{- $endpoint = set $endpoint "basicAuth" (dict "username" (dict "name" $secret "key" "username") "password" (dict "name" $secret "key" "password")) }}
 {{- end }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

@@ -6,9 +6,7 @@ metadata:
   labels: {{- include "milena.labels" . | nindent 4 }}
   annotations:
     milena/chart: {{ .Chart.Name | quote }}
-    {{- if .Values.upgradeCheck.enabled }}
     milena/release: {{ .Release.Name | quote }}
-    {{- end }}
     milena/storage-size: {{ toString .Values.storage.size | quote }}
 spec:
   serviceName: {{ $name }}-nodes
@@ -123,8 +121,16 @@ spec:
             {{- end }}
             {{- end }}
             {{- end }}
-            {{- if .Values.security.enabled }}
+            {{- if include "milena.secured" . }}
             - { name: MILENA_COMMAND_CONFIG, value: /dev/shm/client.properties }
+            {{- end }}
+            {{- if include "milena.guardsMetrics" . }}
+            - name: METRICS_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: {{ $name }}-metrics, key: password }
+            - { name: MILENA_MILENA_METRICS_SECURITY_PROTOCOL, value: {{ if include "milena.secured" . }}SASL_SSL{{ else }}SASL_PLAINTEXT{{ end }} }
+            - name: MILENA_LISTENER_NAME_METRICS_PLAIN_SASL_JAAS_CONFIG
+              value: org.apache.kafka.common.security.plain.PlainLoginModule required user_prometheus="$(METRICS_PASSWORD)";
             {{- end }}
             - name: HOST_IP
               valueFrom:
@@ -186,7 +192,7 @@ spec:
             {{- if include "milena.hasCertificate" . }}
             - { name: certificate, mountPath: /etc/milena-tls, readOnly: true }
             {{- end }}
-            {{- if .Values.security.enabled }}
+            {{- if include "milena.secured" . }}
             {{- include "milena.caMount" . | trim | nindent 12 }}
             - { name: milena-admin, mountPath: /etc/milena-admin, readOnly: true }
             - { name: milena-registry, mountPath: /etc/milena-registry, readOnly: true }
@@ -209,7 +215,7 @@ spec:
         - name: certificate
           secret: { secretName: {{ $name }}-tls }
         {{- end }}
-        {{- if .Values.security.enabled }}
+        {{- if include "milena.secured" . }}
         {{- include "milena.caVolume" . | trim | nindent 8 }}
         - name: milena-admin
           secret: { secretName: {{ $name }}-admin }

@@ -12,25 +12,6 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 {{- with $file }}{{ toPrettyJson . }}{{ end }}
 {{- end }}
 
-{{/* The restart Job has these too, because it applies the file if it fails. */}}
-{{- define "milena.topics.mounts" -}}
-- { name: topics, mountPath: /etc/milena-topics, readOnly: true }
-{{- range $index, $secret := .Values.topicsJob.passwordSecrets }}
-- { name: passwords-{{ $index }}, mountPath: {{ printf "/etc/milena-passwords/%s" $secret | quote }}, readOnly: true }
-{{- end }}
-{{- end }}
-
-{{/* Takes the context, and whether the pod may start without these objects. */}}
-{{- define "milena.topics.volumes" -}}
-{{- $isOptional := last . -}}
-- name: topics
-  configMap: { name: {{ include "milena.name" (first .) }}-topics, optional: {{ $isOptional }} }
-{{- range $index, $secret := ((first .).Values.topicsJob).passwordSecrets }}
-- name: passwords-{{ $index }}
-  secret: { secretName: {{ quote $secret }}, optional: {{ $isOptional }} }
-{{- end }}
-{{- end }}
-
 {{- if include "milena.topics.file" . }}
 {{- $name := printf "%s-topics" (include "milena.name" .) }}
 {{- $job := .Values.topicsJob }}
@@ -51,7 +32,7 @@ data:
     {{- include "milena.topics.file" . | nindent 4 }}
   apply: |
     set -- --bootstrap-server {{ include "milena.bootstrapServers" . }}
-        {{- if $client }} --command-config "${TOPICS_CLIENT:-/etc/milena-client}/client.properties"{{ end }}
+        {{- if $client }} --command-config /etc/milena-topics-client/client.properties{{ end }}
     # Replicas are placed only on brokers that have started. After the deadline, `apply` reports what is wrong.
     began=$(date +%s)
     while :; do
@@ -74,45 +55,4 @@ data:
     {{- else }}
     milena apply $file "$@" || { echo "To confirm changes with --yes, upgrade with topicsJob.confirm=true."; exit 1; }
     {{- end }}
-{{- range $suffix, $hook := dict "topics" "post-install,post-upgrade" "reapply" "post-rollback" }}
----
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "milena.name" $ }}-{{ $suffix }}
-  labels: {{- include "milena.topics.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    # After the rolling restart, because a topic may need a new broker option.
-    helm.sh/hook-weight: "1"
-    helm.sh/hook-delete-policy: before-hook-creation
-spec:
-  backoffLimit: 1
-  template:
-    metadata: {{- include "milena.jobPodMetadata" (list $ (include "milena.topics.labels" $)) | nindent 6 }}
-    spec:
-      {{- include "milena.pod" $ | nindent 6 }}
-      automountServiceAccountToken: false
-      restartPolicy: Never
-      containers:
-        - name: topics
-          {{- include "milena.container" $ | nindent 10 }}
-          command: [/bin/sh, -eu, /etc/milena-topics/apply]
-          env:
-            - { name: HOOK, value: {{ quote $hook }} }
-          resources: {{ include "milena.jobResources" $ }}
-          volumeMounts:
-            {{- include "milena.topics.mounts" $ | nindent 12 }}
-            {{- include "milena.caMount" $ | indent 12 }}
-            {{- if $client }}
-            - { name: client, mountPath: /etc/milena-client, readOnly: true }
-            {{- end }}
-      volumes:
-        {{- include "milena.topics.volumes" (list $ false) | nindent 8 }}
-        {{- include "milena.caVolume" $ | indent 8 }}
-        {{- with $client }}
-        - name: client
-          secret: { secretName: {{ quote . }} }
-        {{- end }}
-{{- end }}
 {{- end }}

@@ -8,7 +8,7 @@ app.kubernetes.io/instance: {{ include "milena.name" . | quote }}
 name: {{ include "milena.name" . }}-check
 labels: {{- include "milena.check.labels" . | nindent 2 }}
 annotations:
-  # Argo CD runs such a hook before every sync.
+  argocd.argoproj.io/hook: PreSync
   helm.sh/hook: pre-upgrade,pre-rollback
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
@@ -21,7 +21,8 @@ annotations:
 {{- $_ = set $wanted "directories" (include "milena.option" (list "log.dirs" $properties) | nospace | splitList ",") }}
 {{- $_ = set $wanted "replicas" (int .Values.replicas) }}
 {{- $_ = set $wanted "decommissioned" (.Values.decommissioned | default list) }}
-{{- $_ = set $wanted "secured" .Values.security.enabled }}
+{{- $_ = set $wanted "secured" (eq (include "milena.secured" .) "true") }}
+{{- $_ = set $wanted "openListener" (include "milena.openListenerRefusal" .) }}
 {{- $_ = set $wanted "size" (toString .Values.storage.size) }}
 apiVersion: v1
 kind: ServiceAccount

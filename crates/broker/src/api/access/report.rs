@@ -36,26 +36,26 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
     access
 }
 
-/// The numbers of the operations that the caller could perform on each topic from `address`. Nothing is logged or remembered, so the
+/// The numbers of the operations that the caller could perform on each resource from `address`. Nothing is logged or remembered, so the
 /// address has no effect on the caller's other requests.
-pub(in crate::api) fn topic_operations(context: &Context<'_>, address: IpAddr, topics: &[String]) -> Result<Vec<Vec<i8>>, Refusal> {
+pub(in crate::api) fn operations_from(context: &Context<'_>, address: IpAddr, names: &[String], resource: fn(&str) -> Resource<'_>) -> Result<Vec<Vec<i8>>, Refusal> {
     use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
-    if topics.len() > TOPICS_PER_REQUEST {
+    if names.len() > TOPICS_PER_REQUEST {
         return Err(Refusal::because(ErrorCode::PolicyViolation, &format_args!("a request may name {TOPICS_PER_REQUEST} topics")));
     }
     let subject = context.broker.access.config.as_ref().and_then(|config| context.caller.subject_at(config, address));
     let is_loaded = are_acls_loaded(context.broker);
     let image = context.node.image();
-    let allowed = |topic: &String| {
+    let allowed = |name: &String| {
         let may =
-            |operation: &Operation| subject.as_ref().is_none_or(|it| is_loaded && it.may(image.acls(), *operation, Resource::topic(topic)));
+            |operation: &Operation| subject.as_ref().is_none_or(|it| is_loaded && it.may(image.acls(), *operation, resource(name)));
         [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             .into_iter()
             .filter(may)
             .map(Operation::to_wire)
             .collect()
     };
-    Ok(topics.iter().map(allowed).collect())
+    Ok(names.iter().map(allowed).collect())
 }
 
 /// The users as which the registry and the HTTP proxy of this process log in.

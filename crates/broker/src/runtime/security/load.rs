@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::listener::SecurityProtocol;
-use milena_config::sources::Notice;
 use milena_config::{BrokerConfig, Levels, providers};
 use milena_os::Os;
 use milena_security::kerberos::{self, Acceptor};
@@ -128,10 +127,8 @@ impl Loaded {
     /// Blocks. `previous` is the configuration that it would replace.
     pub(super) fn load(os: &Os, usage: &Use, levels: &Levels, previous: Option<&Self>) -> Result<Self, ConfigError> {
         with_resolved(os, &usage.name, levels, |levels| {
-            // Startup reports it for the static configuration.
-            if usage.accepts && !levels.broker.is_empty() && levels.admits_system_cas(&usage.name, usage.protocol) {
-                let reason = Notice::SystemCasTrusted { listener: usage.name.clone() };
-                tracing::warn!(%reason, "configuration_warning");
+            if usage.accepts {
+                levels.check_client_trust(&usage.name, usage.protocol).map_err(|fault| ConfigError::new("ssl.client.auth", fault))?;
             }
             Self::load_resolved(os, usage, levels, previous, previous)
         })
@@ -343,12 +340,9 @@ impl Loader<'_> {
         let load = if self.usage.starts_without_keys && self.previous.is_none() { Validator::load_despite_outage } else { Validator::load };
         let validator = load(self.os.clock.now().0, options, &module, &|path| read(self.os, path))?;
         if validator.lacks_issuer() {
-            let reason = format!(
-                "listener {} accepts OAuth tokens from every issuer that shares the key set; set sasl.oauthbearer.expected.issuer, or \
-                 sasl.oauthbearer.allow.unverified.issuer=true",
-                self.usage.name
-            );
-            tracing::warn!(%reason, "configuration_warning");
+            let reason = "it is not set, so the listener would accept the tokens of every issuer that shares the key set; set it to the `iss` \
+                of your tokens, or set sasl.oauthbearer.allow.unverified.issuer=true";
+            return Err(ConfigError::new("sasl.oauthbearer.expected.issuer", reason));
         }
         Ok(Arc::new(validator))
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use milena_admin::health::{ClusterView, NodeView, rejoin_obstacles};
-use milena_client::admin::Admin;
+use milena_client::admin::{Admin, ConfigResource};
 use milena_os::clock::Clock;
 use milena_tools::StopSignals;
 
@@ -25,6 +25,9 @@ use super::{Connection, count, leadership, waiting};
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a node without an incarnation is given to stop.
 const UNCONFIRMED_WAIT: Duration = Duration::from_secs(10);
+/// nginx avoids a server for this long after it has refused a connection.
+const GATEWAY_WAIT: Duration = Duration::from_secs(10);
+const HTTP_LISTENERS: [&str; 2] = ["registry.listener", "http.proxy.listener"];
 
 /// Restart the nodes one at a time, each only when it can stop without an outage.
 ///
@@ -144,8 +147,21 @@ impl Restart<'_> {
             pending.command_succeeded = true;
             self.state.set_pending(&pending)?;
             self.finish(&pending).await?;
+            if node.broker.is_some() && !self.remaining(view).is_empty() && self.may_serve_http(node.id).await {
+                println!("Waiting {} s for gateways to use node {} again.", GATEWAY_WAIT.as_secs(), node.id);
+                Clock::Real.sleep(GATEWAY_WAIT).await;
+            }
         }
         Ok(())
+    }
+
+    /// Also true if the broker's options cannot be read.
+    async fn may_serve_http(&self, id: i32) -> bool {
+        let broker = ConfigResource::broker(id);
+        let described = self.admin.describe_configs(std::slice::from_ref(&broker)).await;
+        let Some(Ok(entries)) = described.ok().and_then(|mut described| described.remove(&broker)) else { return true };
+        let mut listeners = entries.iter().filter(|entry| HTTP_LISTENERS.contains(&entry.name.as_str()));
+        listeners.any(|entry| entry.value.as_ref().is_some_and(|address| !address.is_empty()))
     }
 
     /// The next node, once it can stop, and whether it is down. `None` if all are done.

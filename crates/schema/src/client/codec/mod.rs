@@ -130,6 +130,7 @@ impl SchemaCodec {
 
     fn encode_serialized(&self, topic: &str, part: Part, value: &Serialized) -> Result<Vec<u8>> {
         let writer = self.writer(topic, part)?;
+        writer.schema.check_writable()?;
         Ok([&writer.prefix[..], &value.encode(&writer.schema, &writer.indexes)?].concat())
     }
 

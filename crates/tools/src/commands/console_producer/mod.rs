@@ -159,7 +159,7 @@ pub(crate) async fn run(mut arguments: Arguments, context: &mut Context) -> Resu
     let encoder = Encoder::new(&input.encoding, &arguments.topic, &settings, context).await?;
     let kept = KeptSchemas::new(&input.encoding, &settings, context).await?;
     let uses_registry = kept.is_some() || (encoder.is_some() && !input.encoding.has_proto_file());
-    let mut warnings = Warnings::new((input.format == Format::Json).then(|| settings.quiet_admin(context.mode)).transpose()?);
+    let mut warnings = Warnings::new();
     if !uses_registry {
         warnings.watch_schemas(crate::schemas::has_subject(&arguments.topic, &settings, context).await);
     }
@@ -327,7 +327,7 @@ impl Sender {
             record => record.map_err(|problem| Failure::Rejected(format!("{}: {problem}", self.name(self.lines))))?,
         };
         let json = parsed.as_ref().and_then(|json| json.as_ref().ok());
-        self.warnings.check(&self.topic, value.as_deref().or(record.key_and_value().1), json, &self.input, context).await;
+        self.warnings.check(&self.topic, value.as_deref().or(record.key_and_value().1), json, &self.input, context);
         let named = json.and_then(|json| json.partition).filter(|_| self.input.keep_partitions);
         let (producer, partition) = (&self.producer, named.or(self.input.partition));
         let count = match partition {

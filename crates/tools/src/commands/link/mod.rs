@@ -59,7 +59,7 @@ enum Command {
         /// Copy only the groups whose whole name matches.
         #[arg(long, value_name = "REGEX")]
         groups: Option<String>,
-        /// Do not copy ACLs.
+        /// Do not copy ACLs. It is required if the source enforces ACLs and this cluster does not.
         #[arg(long)]
         no_acls: bool,
         /// Do not copy quotas.

@@ -31,16 +31,31 @@ fn an_owner_grants_its_topics_to_another_teams_user() {
 }
 
 #[test]
-fn what_exceeds_a_files_ownership_is_a_warning_or_with_strict_an_error() {
+fn what_exceeds_a_files_ownership_is_an_error_unless_it_is_not_strict() {
     let foreign = ["topic = 'shop.orders'", "topic = 'unknown'", "topic = '*'", "topic.prefix = 's'", "group = 'pay.events'"];
     let together = foreign.map(|resource| (grant(resource), vec![SHOP], "b owns User:shop-web, so this file should name only"));
     let alone = (grant("topic = 'pay.events'"), vec![], "a:3: User:shop-web is outside the prefixes");
     for (payments, others, expected) in together.into_iter().chain([alone]) {
-        let warnings = merge(&[&[payments.as_str()], &others[..]].concat()).unwrap().warnings;
-        assert!(matches!(&warnings[..], [only] if only.contains(expected)), "{payments}: {warnings:?}");
-        let strict = payments.replacen('\n', "\nstrict = true\n", 1);
-        let error = merge(&[&[strict.as_str()], &others[..]].concat()).unwrap_err();
+        let lenient = payments.replacen('\n', "\nstrict = false\n", 1);
+        let warnings = merge(&[&[lenient.as_str()], &others[..]].concat()).unwrap().warnings;
+        assert!(matches!(&warnings[..], [only] if only.contains(expected.trim_start_matches("a:3"))), "{payments}: {warnings:?}");
+        let error = merge(&[&[payments.as_str()], &others[..]].concat()).unwrap_err();
         assert!(error.contains(expected.trim_start_matches("a:3")), "{error}");
+    }
+}
+
+#[test]
+fn a_team_takes_neither_the_topics_nor_the_subjects_of_another() {
+    let own_user = |acl: &str| format!("{PAYMENTS}[users.pay-api]\nacls = [{{ role = 'consumer', {acl} }}]");
+    for resource in ["topic = 'shop.orders'", "topic = '*'", "topic.prefix = 's'"] {
+        let error = merge(&[SHOP, &own_user(resource)]).unwrap_err();
+        assert!(error.contains("a declares the topic shop.orders, so only that file can grant it"), "{error}");
+    }
+    let subject = format!("{PAYMENTS}[schemas.'shop.orders-value']\ncompatibility = 'NONE'");
+    assert!(merge(&[SHOP, &subject]).unwrap_err().contains("can declare its subjects"));
+    let platform = "[users.backup]\nacls = [{ role = 'consumer', topic = '*' }]";
+    for allowed in [own_user("topic = 'pay.events'"), platform.to_owned(), format!("prune = ['User:']\n{platform}")] {
+        assert_eq!(merge(&[SHOP, &allowed]).unwrap().warnings, [""; 0], "{allowed}");
     }
 }
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from installs import get, run
 from podman import Container, Engine
+from rig import stranger
 from rig.cluster.launch import REPOSITORY
 from rig.cluster.support import check, wait_for
 
@@ -162,8 +163,21 @@ def ways_to_start(engine: Engine) -> None:
     refused(engine, "KAFKA_CONTROLLER_QUORUM_VOTERS", KAFKA_ZOOKEEPER_CONNECT="localhost:2181", KAFKA_DEFAULT_REPLICATION_FACTOR="3")
 
 
+def closed_ports(engine: Engine) -> None:
+    """A container whose clients log in tells a stranger nothing, and is still healthy."""
+    login = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b" user_a="b";'
+    node = engine.start(
+        flags="-p 19092:9092 -p 19404:9404", KAFKA_LISTENERS="SASL_PLAINTEXT://:9092", KAFKA_SASL_ENABLED_MECHANISMS="PLAIN",
+        KAFKA_SECURITY_INTER_BROKER_PROTOCOL="SASL_PLAINTEXT", KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL="PLAIN",
+        KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG=login, KAFKA_CREATE_TOPICS="orders:1:1",
+    ).serving()
+    wait_for("a healthy node", node.is_healthy)
+    check(not stranger.leaks("127.0.0.1", 19092, "orders"), "the client port is open")
+    check(get("http://127.0.0.1:19404/metrics") is None, "the metrics are open")
+
+
 def guards(work: Path) -> None:
-    for part in (commands, health, precedence, volumes, ways_to_start):
+    for part in (commands, health, precedence, volumes, ways_to_start, closed_ports):
         with Engine(work) as engine:
             part(engine)
 

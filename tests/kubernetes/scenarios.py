@@ -12,7 +12,7 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from rig import previous_release
+from rig import previous_release, stranger
 from rig.cluster.launch import REPOSITORY
 from rig.cluster.support import check, wait_for
 from workload import Requests, Workload
@@ -141,6 +141,11 @@ def services(space: Namespace) -> None:
     credentials = json.dumps({"mechanism": "SCRAM-SHA-512", "user": "admin", "password": login["sasl.password"]})
     status = space.run(f"{curl} --header 'Origin: {console}' --json '{credentials}' {console}/api/session")
     check(status.startswith("2"), f"the console's login returns {status}")
+
+    node = f"events-0.events-nodes.{space.name}.svc.cluster.local"
+    ports = [(node, port) for port in (8081, 8082, 9092, 9093, 9094, 9404)] + [(f"events-console.{space.name}.svc.cluster.local", 8080)]
+    found = [leak for host, port in ports for name in ("orders", "prices") for leak in stranger.leaks(host, port, name)]
+    check(not found, f"a stranger learns names from {found}")
 
     tls = ssl.create_default_context(cafile=login["ssl.ca.location"])
     authorization = "Basic " + base64.b64encode(f"admin:{login['sasl.password']}".encode()).decode()

@@ -36,7 +36,12 @@ pub enum ResourceKind {
 
 /// For each of `names`, the operations that the caller could perform from `address`. They need not exist, and the broker records no
 /// denial. `None` from Kafka.
-pub async fn operations_from(admin: &Admin, address: IpAddr, kind: ResourceKind, names: &[String]) -> Result<Option<Vec<Vec<AclOperation>>>, Error> {
+pub async fn operations_from(
+    admin: &Admin,
+    address: IpAddr,
+    kind: ResourceKind,
+    names: &[String],
+) -> Result<Option<Vec<Vec<AclOperation>>>, Error> {
     let known = |codes: Vec<i8>| codes.into_iter().filter_map(AclOperation::from_wire).collect();
     let request = match kind {
         ResourceKind::Topic => Request::DescribeTopicAccess { address, topics: names.to_vec() },

@@ -148,7 +148,9 @@ pub fn cluster(levels: &Levels) -> Vec<Entry> {
 fn of_broker(name: &str, levels: &Levels, effective: &Settings) -> Entry {
     let row = base_row(name);
     // A key that nobody here knows may be a secret of who does.
-    let sensitive = row.map_or(kind_without_row(name).is_none(), OptionRow::sensitive) || has_resolved_text(name, levels) || has_login_in_url(name, levels);
+    let sensitive = row.map_or(kind_without_row(name).is_none(), OptionRow::sensitive)
+        || has_resolved_text(name, levels)
+        || has_login_in_url(name, levels);
     let synonyms = chain(name, sensitive, levels);
     let value = match broker::row(name) {
         Some(row) => effective.value(row).map(|value| value.to_string()),
@@ -168,7 +170,8 @@ fn of_broker(name: &str, levels: &Levels, effective: &Settings) -> Entry {
 
 /// Whether `name` is a URL with a user's name or password at any level.
 fn has_login_in_url(name: &str, levels: &Levels) -> bool {
-    let has_login = |url: String| url.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#']).next()).is_some_and(|it| it.contains('@'));
+    let has_login =
+        |url: String| url.split_once("://").and_then(|(_, rest)| rest.split(['/', '?', '#']).next()).is_some_and(|it| it.contains('@'));
     name.ends_with(".url") && chain(name, false, levels).into_iter().filter_map(|given| given.value).any(has_login)
 }
 

@@ -16,7 +16,12 @@ pub fn is_enabled(settings: &Settings) -> bool {
 pub fn properties(settings: &Settings) -> Properties {
     let mut properties = Properties::default();
     let access = [broker::HTTP_PROXY_LISTENER, broker::HTTP_PROXY_ADVERTISED_URL, broker::HTTP_PROXY_AUTHENTICATION];
-    let records = [broker::HTTP_PROXY_COMMIT_OFFSET, broker::HTTP_PROXY_JSON_KEYS, broker::HTTP_PROXY_WEBHOOK_HEADERS, broker::HTTP_PROXY_WEBHOOK_EXCLUDED_HEADERS];
+    let records = [
+        broker::HTTP_PROXY_COMMIT_OFFSET,
+        broker::HTTP_PROXY_JSON_KEYS,
+        broker::HTTP_PROXY_WEBHOOK_HEADERS,
+        broker::HTTP_PROXY_WEBHOOK_EXCLUDED_HEADERS,
+    ];
     for key in access.into_iter().chain(records) {
         let name = key.row.name;
         settings.optional(key).into_iter().filter(|text| !text.is_empty()).for_each(|text| properties.set(name, text));

@@ -43,7 +43,10 @@ impl Access {
     /// For records that the brokers have already given to the proxy.
     pub(crate) async fn require_reading(&self, clients: &Clients, topics: BTreeSet<String>) -> Result<()> {
         let granted = self.granted((ResourceKind::Topic, AclOperation::Read), topics.clone()).await?;
-        topics.iter().find(|topic| !granted.contains(*topic)).map_or(Ok(()), |topic| self.refuse(clients, AclOperation::Read, "topic", topic))
+        topics
+            .iter()
+            .find(|topic| !granted.contains(*topic))
+            .map_or(Ok(()), |topic| self.refuse(clients, AclOperation::Read, "topic", topic))
     }
 
     fn refuse(&self, clients: &Clients, operation: AclOperation, kind: &str, name: &str) -> Result<()> {

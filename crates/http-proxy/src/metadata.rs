@@ -19,7 +19,8 @@ pub(crate) async fn describe(description: Description, call: &Call) -> Result<Re
     let value = match description {
         Description::Brokers => json!({ "brokers": Vec::from_iter(admin.describe_cluster().await?.nodes.iter().map(|node| node.id)) }),
         Description::Topics => {
-            let names: Vec<String> = admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
+            let names: Vec<String> =
+                admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
             let visible = call.access.granted((ResourceKind::Topic, AclOperation::Describe), names.iter().cloned().collect()).await?;
             names.into_iter().filter(|name| visible.contains(name)).collect()
         }

@@ -22,7 +22,7 @@ pub(crate) fn check(app: &App, request: &Parts) -> Result<()> {
     // A page can point its own domain at the loopback address, and then reads without any of those headers.
     let relies_on_loopback = app.address.ip().is_loopback() && app.settings.login.is_none();
     // A load balancer may check health under any name, and that response reveals nothing.
-    let reads_data = is_read && request.uri.path() != "/";
+    let reads_data = is_read && !matches!(request.uri.path(), "/" | "/health");
     match host(request).filter(|host| reads_data && relies_on_loopback && !is_own_name(app, host.host())) {
         Some(host) => Err(Code::Forbidden.because(format_args!(
             "To reach the proxy as {host}, set http.proxy.advertised.url to that URL, or let your reverse proxy send Host: localhost"

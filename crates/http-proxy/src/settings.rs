@@ -8,7 +8,7 @@ use milena_client::admin::Admin;
 use milena_client::{ClientConfig, Consumer, ConsumerConfig, Producer, ProducerConfig};
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_gateway::{TRUSTED_GATEWAYS, TrustedGateways, CallerConnection, Certificate, Security};
+use milena_gateway::{CallerConnection, Certificate, Security, TRUSTED_GATEWAYS, TrustedGateways};
 use milena_schema::client::RegistryClient;
 use milena_security::Options;
 
@@ -27,8 +27,17 @@ const ADDED_HEADERS: &str = "http.proxy.webhook.headers";
 const EXCLUDED_HEADERS: &str = "http.proxy.webhook.excluded.headers";
 /// This client property is the default for new instances. The consumers themselves never commit automatically.
 const AUTO_COMMIT: &str = "enable.auto.commit";
-const OPTIONS: [&str; 9] =
-    ["http.proxy.listener", ADVERTISED_URL, AUTHENTICATION, COMMIT_OFFSET, CONSUMER_TIMEOUT, MAX_CONSUMERS, JSON_KEYS, ADDED_HEADERS, EXCLUDED_HEADERS];
+const OPTIONS: [&str; 9] = [
+    "http.proxy.listener",
+    ADVERTISED_URL,
+    AUTHENTICATION,
+    COMMIT_OFFSET,
+    CONSUMER_TIMEOUT,
+    MAX_CONSUMERS,
+    JSON_KEYS,
+    ADDED_HEADERS,
+    EXCLUDED_HEADERS,
+];
 
 /// Where the proxy's clients differ from Kafka's defaults. A caller waits for each response, and one process has many consumers.
 const CLIENT_DEFAULTS: [(&str, &str); 9] = [
@@ -156,7 +165,10 @@ pub(crate) fn registry_client(options: &[(String, String)], login: Option<(&str,
 fn split(properties: &Properties) -> Result<Parts, StartError> {
     let mut parts = Parts::default();
     let mut client = Properties::default();
-    properties.iter().filter(|(name, _)| !name.starts_with(PREFIX) && *name != TRUSTED_GATEWAYS).for_each(|(name, value)| client.set(name, value));
+    properties
+        .iter()
+        .filter(|(name, _)| !name.starts_with(PREFIX) && *name != TRUSTED_GATEWAYS)
+        .for_each(|(name, value)| client.set(name, value));
     for (name, value) in properties.iter().filter(|(name, _)| name.starts_with(PREFIX) && !OPTIONS.contains(name)) {
         match (name.strip_prefix("http.proxy.client."), name.strip_prefix("http.proxy.ssl.")) {
             (Some(option), _) => client.set(option, value),

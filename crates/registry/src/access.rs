@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use milena_gateway::{Permissions, ResourceKind};
 use milena_client::admin::AclOperation;
+use milena_gateway::{Permissions, ResourceKind};
 
 use crate::certificate_login::Grants;
 use crate::failure::{Code, Failure, Result};
@@ -78,9 +78,9 @@ impl Session {
     async fn granted(&self, operation: AclOperation, topics: BTreeSet<String>) -> Result<HashSet<String>> {
         match &self.authority {
             Authority::Cluster(login) => {
- let granted = login.permissions.granted(self.address, (ResourceKind::Topic, operation), topics).await;
- granted.map_err(|error| Code::Store.because(error))
- }
+                let granted = login.permissions.granted(self.address, (ResourceKind::Topic, operation), topics).await;
+                granted.map_err(|error| Code::Store.because(error))
+            }
             Authority::Acls(grants) => Ok(topics.into_iter().filter(|topic| grants.allows(self.address, operation, topic)).collect()),
         }
     }

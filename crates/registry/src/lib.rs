@@ -34,13 +34,13 @@ use std::sync::Arc;
 use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 pub use milena_gateway::StartError;
-use milena_gateway::{Fallback, Permissions, TrustedGateways, Caller, CallerConnection, Certificate, Logins, Port};
+use milena_gateway::{Caller, CallerConnection, Certificate, Fallback, Logins, Permissions, Port, TrustedGateways};
 use milena_security::ConfigError;
 use milena_support::lock;
 use tokio::sync::{Notify, Semaphore};
 
-use self::certificate_login::CertificateLogins;
 use self::access::ClusterLogin;
+use self::certificate_login::CertificateLogins;
 use self::metrics::Metrics;
 use self::parsed::{ParsedCache, Purpose};
 use self::settings::Settings;
@@ -85,8 +85,8 @@ struct App {
     registration: AclOperation,
     /// The name of the registry's topic.
     topic: Arc<str>,
-    /// Without either kind of login, everyone may do everything.
     gateways: TrustedGateways,
+    /// Without either kind of login, everyone may do everything.
     logins: Option<Logins<ClusterLogin>>,
     certificate_logins: Option<CertificateLogins>,
     certificate: Option<Certificate>,
@@ -181,8 +181,16 @@ impl Registry {
 fn logins(mut connection: CallerConnection, bootstrap_servers: &str) -> Logins<ClusterLogin> {
     connection.client = connection.client.connection_only();
     let fallback = Fallback::new(|| tracing::warn!("registry_client_address_ignored"));
-    let open = move |caller: Caller| ClusterLogin { user: caller.identity.name().to_owned(), permissions: Permissions::new(caller.admin, Arc::clone(&fallback)) };
-    Logins::new(connection, bootstrap_servers, open, |user, address, error| tracing::info!(?user, %address, ?error, "registry_login_failed"))
+    let open = move |caller: Caller| ClusterLogin {
+        user: caller.identity.name().to_owned(),
+        permissions: Permissions::new(caller.admin, Arc::clone(&fallback)),
+    };
+    Logins::new(
+        connection,
+        bootstrap_servers,
+        open,
+        |user, address, error| tracing::info!(?user, %address, ?error, "registry_login_failed"),
+    )
 }
 
 fn log_reload(outcome: Result<(), ConfigError>) {

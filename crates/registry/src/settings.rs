@@ -7,7 +7,7 @@ use milena_client::ClientConfig;
 use milena_client::admin::{AclOperation, Admin};
 use milena_config::properties::Properties;
 use milena_config::providers::is_declaration;
-use milena_gateway::{TRUSTED_GATEWAYS, TrustedGateways, CallerConnection, Certificate, Security};
+use milena_gateway::{CallerConnection, Certificate, Security, TRUSTED_GATEWAYS, TrustedGateways};
 use milena_security::Options;
 
 use crate::StartError;
@@ -46,7 +46,10 @@ impl Settings {
         let options: Options = properties.iter().collect();
         options.require_resolved().map_err(|error| invalid(error.option(), error.reason()))?;
         let (mut tls, mut connection) = (Options::default(), Properties::default());
-        properties.iter().filter(|(name, _)| !name.starts_with("registry.") && *name != TRUSTED_GATEWAYS).for_each(|(name, value)| connection.set(name, value));
+        properties
+            .iter()
+            .filter(|(name, _)| !name.starts_with("registry.") && *name != TRUSTED_GATEWAYS)
+            .for_each(|(name, value)| connection.set(name, value));
         for (name, value) in properties.iter().filter(|(name, _)| name.starts_with("registry.") && !OPTIONS.contains(name)) {
             match (name.strip_prefix("registry.client."), name.strip_prefix("registry.ssl.")) {
                 (Some(option), _) => connection.set(option, value),

@@ -94,11 +94,14 @@ impl Schema {
         if references.len() > MAX_REFERENCES || references.iter().map(|source| source.text.len()).sum::<usize>() > MAX_REFERENCED_BYTES {
             return Err(too_many_references());
         }
-        Ok(Self(match format {
-            Format::Avro => Parsed::Avro(Avro::parse(origin, text, references)?),
-            Format::Protobuf => Parsed::Protobuf(Box::new(Protobuf::parse(origin, text, references)?)),
-            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(origin, text, references)?)),
-        }, Encryption::None))
+        Ok(Self(
+            match format {
+                Format::Avro => Parsed::Avro(Avro::parse(origin, text, references)?),
+                Format::Protobuf => Parsed::Protobuf(Box::new(Protobuf::parse(origin, text, references)?)),
+                Format::Json => Parsed::Json(Box::new(JsonSchema::parse(origin, text, references)?)),
+            },
+            Encryption::None,
+        ))
     }
 
     /// This schema with the rules of `definition`.

@@ -23,7 +23,8 @@ pub(crate) fn datetime_ms(text: &str, mode: Mode) -> Result<i64> {
 pub(crate) fn ambiguity(text: &str) -> Option<String> {
     let time = DateTime::from_timestamp_millis(datetime_ms(text, Mode::Milena).ok().filter(|_| split_zone(text).1.is_empty())?)?;
     let offset = *time.with_timezone(&Local).offset();
-    (offset.local_minus_utc() != 0).then(|| format!("'{text}' has no offset; write '{text}{offset}' for your local time, or '{text}Z' for UTC"))
+    (offset.local_minus_utc() != 0)
+        .then(|| format!("'{text}' has no offset; write '{text}{offset}' for your local time, or '{text}Z' for UTC"))
 }
 
 /// Splits before a final `Z` or an offset such as `+01:00`.
@@ -53,7 +54,7 @@ pub(crate) fn epoch_ms(text: &str) -> Option<i64> {
 pub(crate) fn moment_ms(text: &str) -> std::result::Result<i64, &'static str> {
     let ago = || crate::units::millis(text).filter(|_| text.parse::<i64>().is_err()).map(|duration| now_ms().saturating_sub(duration));
     let time = epoch_ms(text).or_else(|| datetime_ms(text, Mode::Milena).ok()).or_else(ago);
-    time.map(|time| time.max(0)).ok_or("expected a time such as 2026-03-01T12:00, a duration such as 1h, or a Unix time")
+    time.map(|time| time.max(0)).ok_or("expected a time such as 2026-03-01T12:00Z, a duration such as 1h, or a Unix time")
 }
 
 /// Such as `2026-03-01T12:00:00Z`.

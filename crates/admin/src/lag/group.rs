@@ -8,7 +8,7 @@ use milena_client::TopicPartition;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_support::CollectByInsert;
 
-use super::{Backlog, Progress, backlogs};
+use super::{Backlog, Place, Progress, backlogs};
 use crate::partitions::Offsets;
 
 /// The lag of one group.
@@ -78,12 +78,26 @@ impl GroupLag {
 
     /// Finds the oldest waiting record of each partition. It needs Read on the topics; what it has not found after `limit` stays unknown.
     pub async fn add_backlogs(&mut self, admin: &Admin, limit: Duration) {
-        let place = |partition: &TopicPartition, own: &PartitionLag| Some((partition.clone(), own.progress()?.position()));
+        let found = backlogs(admin, &Vec::from_iter(self.places_behind()), limit).await;
+        self.set_backlogs(&found);
+    }
+
+    pub(super) fn places_behind(&self) -> impl Iterator<Item = Place> {
         let behind = self.partitions.iter().filter(|(_, own)| own.records().is_some_and(|records| records > 0));
-        let found = backlogs(admin, &Vec::from_iter(behind.filter_map(|(partition, own)| place(partition, own))), limit).await;
+        behind.filter_map(|(partition, own)| own.place(partition))
+    }
+
+    pub(super) fn set_backlogs(&mut self, found: &BTreeMap<Place, Backlog>) {
         for (partition, own) in &mut self.partitions {
-            own.backlog = place(partition, own).and_then(|place| found.get(&place).copied());
+            own.backlog = own.place(partition).and_then(|place| found.get(&place).copied());
         }
+    }
+
+    /// The part that concerns `topics`.
+    pub fn of_topics(&self, topics: &BTreeSet<String>) -> Self {
+        let of_topic = |topic: &String| self.partitions.range(TopicPartition::new(topic, 0)..=TopicPartition::new(topic, i32::MAX));
+        let partitions = topics.iter().flat_map(of_topic).map(|(partition, own)| (partition.clone(), own.clone()));
+        Self { partitions: partitions.collect_by_insert(), unknown_topics: &self.unknown_topics & topics }
     }
 
     /// The sums over all partitions. A topic that could not be described counts as one unknown partition.
@@ -103,6 +117,10 @@ impl GroupLag {
 }
 
 impl PartitionLag {
+    fn place(&self, partition: &TopicPartition) -> Option<Place> {
+        Some((partition.clone(), self.progress()?.position()))
+    }
+
     pub fn progress(&self) -> Option<Progress> {
         Some(Progress { committed: self.committed, log: self.log.clone()? })
     }

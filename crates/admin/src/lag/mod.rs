@@ -3,9 +3,10 @@
 //! Transaction markers, aborted records and offsets that compaction or retention has emptied do not count. The records of an open
 //! transaction do, because the group waits for them.
 //!
-//! Reading order: this file, [`milena_reports::lag`] (the search in one partition), `group` (a group's totals).
+//! Reading order: this file, [`milena_reports::lag`] (the search in one partition), `group` (a group's totals), `survey` (many groups).
 
 mod group;
+mod survey;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use milena_support::CollectByInsert;
 pub use milena_reports::lag::*;
 
 pub use self::group::{GroupLag, PartitionLag, Total};
+pub use self::survey::{survey, topics_of};
 
 /// A group's committed offset in a partition.
 pub type Place = (TopicPartition, i64);
@@ -59,7 +61,10 @@ async fn plan(admin: &Admin, places: &[Place]) -> milena_client::Result<BTreeMap
     for topic in admin.describe_topics(&names).await?.into_values().flatten() {
         leaders.extend(topic.partitions.iter().filter_map(|it| Some((TopicPartition::new(&topic.name, it.index), it.leader?))));
     }
-    let led: Vec<TopicPartition> = places.iter().map(|(partition, _)| partition.clone()).filter(|it| leaders.contains_key(it)).collect();
+    let mut led: Vec<TopicPartition> =
+        places.iter().map(|(partition, _)| partition.clone()).filter(|it| leaders.contains_key(it)).collect();
+    led.sort();
+    led.dedup();
     let starts = admin.list_offsets(&led, OffsetSpec::Earliest).await?;
     let ends = admin.list_offsets(&led, OffsetSpec::Latest).await?;
     let mut by_leader = BTreeMap::<i32, Vec<_>>::new();

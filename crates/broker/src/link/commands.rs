@@ -189,10 +189,13 @@ async fn creation(
         )));
     }
     // A source that does not show its ACLs to the link's user enforces some.
-    let is_closed = |acls: &Result<Option<Vec<_>>, SourceError>| acls.as_ref().map_or(true, |acls| acls.as_ref().is_some_and(|acls| !acls.is_empty()));
+    let is_closed =
+        |acls: &Result<Option<Vec<_>>, SourceError>| acls.as_ref().map_or(true, |acls| acls.as_ref().is_some_and(|acls| !acls.is_empty()));
     if selection.acls && !has_authorizer {
         let acls = super::settings::read_acls(&mut source).await;
-        if let Err(error) = &acls && error.is_temporary() {
+        if let Err(error) = &acls
+            && error.is_temporary()
+        {
             return Err(error.clone().into());
         } else if is_closed(&acls) {
             let remedy = "set authorizer.class.name here, or add --no-acls to let every client of this cluster read the copies";

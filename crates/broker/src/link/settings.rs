@@ -231,7 +231,8 @@ impl Driver {
         let mut findings = Vec::new();
         let mut note = |kind, subject: &str, error: SourceError| findings.push(Problem::from(error).finding(kind, subject));
         if link.spec.copies_acls {
-            access.acls = super::settings::read_acls(self.source()).await.map_err(|error| note(FindingKind::Acls, "the ACLs", error)).ok().flatten();
+            access.acls =
+                super::settings::read_acls(self.source()).await.map_err(|error| note(FindingKind::Acls, "the ACLs", error)).ok().flatten();
         }
         if link.spec.copies_quotas {
             access.quotas = self.read_quotas().await.map_err(|error| note(FindingKind::Quotas, "the quotas", error)).ok();
@@ -284,7 +285,6 @@ impl Driver {
         };
         stored.filter(|(acl, _)| theirs.contains(&(&*acl.principal, &*acl.host, &*acl.resource_name))).filter_map(finding).collect()
     }
-
 
     async fn read_quotas(&mut self) -> Result<Vec<SourceQuota>, SourceError> {
         let response = self.source().any().await?.call(&DescribeClientQuotasRequest::default(), 0..=1).await?;
@@ -341,33 +341,33 @@ fn finding_of(notice: LinkNotice) -> Finding {
     Finding::new(kind, notice.message)
 }
 
-    /// `None` if the source has no authorizer.
-    pub(super) async fn read_acls(source: &mut Source) -> Result<Option<Vec<SourceAcl>>, SourceError> {
-        let request = DescribeAclsRequest {
-            resource_type_filter: ANY,
-            resource_name_filter: None,
-            pattern_type_filter: ANY,
-            principal_filter: None,
-            host_filter: None,
-            operation: ANY,
-            permission_type: ANY,
-            ..Default::default()
-        };
-        let response = source.any().await?.call(&request, 1..=3).await?;
-        if response.error_code == ErrorCode::SecurityDisabled.code() {
-            return Ok(None);
-        }
-        check(response.error_code)?;
-        let acls = response.resources.into_iter().flat_map(|resource| {
-            resource.acls.into_iter().map(move |acl| SourceAcl {
-                resource_type: resource.resource_type,
-                resource_name: resource.resource_name.clone(),
-                pattern_type: resource.pattern_type,
-                principal: acl.principal,
-                host: acl.host,
-                operation: acl.operation,
-                permission_type: acl.permission_type,
-            })
-        });
-        Ok(Some(acls.collect()))
+/// `None` if the source has no authorizer.
+pub(super) async fn read_acls(source: &mut Source) -> Result<Option<Vec<SourceAcl>>, SourceError> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let response = source.any().await?.call(&request, 1..=3).await?;
+    if response.error_code == ErrorCode::SecurityDisabled.code() {
+        return Ok(None);
     }
+    check(response.error_code)?;
+    let acls = response.resources.into_iter().flat_map(|resource| {
+        resource.acls.into_iter().map(move |acl| SourceAcl {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            pattern_type: resource.pattern_type,
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        })
+    });
+    Ok(Some(acls.collect()))
+}

@@ -25,7 +25,9 @@ impl Registries {
     /// An address for each of `nodes`, or none if no flag asks for them. The default ports leave out `http_proxy_port`.
     pub(super) fn addresses(&self, os: &Os, nodes: usize, http_proxy_port: Option<u16>) -> anyhow::Result<Vec<SocketAddr>> {
         let Some(first) = self.registry_port.or(self.registry.then_some(DEFAULT_PORT)) else { return Ok(Vec::new()) };
-        let is_kept_free = |port: u16| self.registry_port.is_none() && ([http_proxy::DEFAULT_PORT, CONNECT_PORT].contains(&port) || Some(port) == http_proxy_port);
+        let is_kept_free = |port: u16| {
+            self.registry_port.is_none() && ([http_proxy::DEFAULT_PORT, CONNECT_PORT].contains(&port) || Some(port) == http_proxy_port)
+        };
         let bind = |index: usize| {
             let mut ports = (first..=u16::MAX).filter(|port| !is_kept_free(*port));
             let port = if first == 0 { 0 } else { ports.nth(index).context("--registry-port is too high")? };

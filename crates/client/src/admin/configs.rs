@@ -10,8 +10,8 @@ use milena_protocol::messages::describe_configs_response::DescribeConfigsResourc
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 
-use super::routing::{check, missing};
-use super::{Admin, Each, Effect};
+use super::routing::{ITEMS_PER_REQUEST, check, missing, routed};
+use super::{Admin, Each, Effect, ItemResults};
 use crate::cluster::Target;
 use crate::{Error, ErrorKind, Result};
 
@@ -135,22 +135,63 @@ impl Admin {
     }
 
     async fn change_configs(&self, resource: &ConfigResource, changes: &[ConfigChange], effect: Effect) -> Result<()> {
-        let validate_only = effect == Effect::ValidateOnly;
         // A broker validates its own options before it forwards them. Loggers are local to each node.
         let target = match resource.node() {
             Some(id) if resource.kind == ConfigResourceType::BrokerLogger || !self.talks_to_controllers() => self.node(id).await?,
             _ => Target::Controller,
         };
-        let resources = vec![AlterConfigsResource {
+        let mut results = self.change_configs_at(&target, &[(resource.clone(), changes)], effect).await?;
+        results.remove(&resource.name).unwrap_or_else(|| Err(missing(resource)))
+    }
+
+    /// As [`Admin::alter_configs`] for many topics. Each topic gets all of its changes or none.
+    pub async fn try_alter_topic_configs(&self, changes: &[(&str, &[ConfigChange])]) -> Result<ItemResults<String, ()>> {
+        self.change_topic_configs(changes, Effect::Change).await.map(ItemResults)
+    }
+
+    /// Checks which topics [`Admin::try_alter_topic_configs`] would change, and changes nothing.
+    pub async fn validate_topic_configs(&self, changes: &[(&str, &[ConfigChange])]) -> Result<Each<String, ()>> {
+        self.change_topic_configs(changes, Effect::ValidateOnly).await
+    }
+
+    async fn change_topic_configs(&self, changes: &[(&str, &[ConfigChange])], effect: Effect) -> Result<Each<String, ()>> {
+        let mut results = Each::new();
+        for part in changes.chunks(ITEMS_PER_REQUEST) {
+            let resources = Vec::from_iter(part.iter().map(|(topic, changes)| (ConfigResource::topic(*topic), *changes)));
+            let mut answered = self.change_configs_at(&Target::Controller, &resources, effect).await?;
+            results
+                .extend(part.iter().map(|(topic, _)| (topic.to_string(), answered.remove(*topic).unwrap_or_else(|| Err(missing(topic))))));
+        }
+        Ok(results)
+    }
+
+    /// The results are by the resources' names.
+    async fn change_configs_at(
+        &self,
+        target: &Target,
+        changes: &[(ConfigResource, &[ConfigChange])],
+        effect: Effect,
+    ) -> Result<Each<String, ()>> {
+        let resources = changes.iter().map(|(resource, changes)| AlterConfigsResource {
             resource_type: resource.kind.to_wire(),
             resource_name: resource.name.clone(),
             configs: changes.iter().map(|change| change.0.clone()).collect(),
             ..Default::default()
-        }];
-        self.call(&target, IncrementalAlterConfigsRequest { resources, validate_only, ..Default::default() }, |response| {
-            let result = response.responses.first().ok_or_else(|| missing(resource))?;
-            check(result.error_code, result.error_message.as_deref())
-        })
+        });
+        let validate_only = effect == Effect::ValidateOnly;
+        self.call(
+            target,
+            IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only, ..Default::default() },
+            |response| {
+                routed(
+                    response
+                        .responses
+                        .into_iter()
+                        .map(|it| (it.resource_name, check(it.error_code, it.error_message.as_deref())))
+                        .collect(),
+                )
+            },
+        )
         .await
     }
 

@@ -15,7 +15,7 @@ use crate::cluster::Target;
 use crate::{CommittedOffset, Result, TopicPartition};
 
 /// The last version of OffsetCommit and OffsetFetch that identifies topics by name, as these calls do.
-const BY_NAME: i16 = 9;
+pub(super) const BY_NAME: i16 = 9;
 /// The last version of OffsetCommit in which the client chooses the retention.
 const WITH_RETENTION: i16 = 4;
 /// A century.
@@ -121,7 +121,7 @@ impl Admin {
     }
 }
 
-fn fetched_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, GroupOffset>> {
+pub(super) fn fetched_offsets(response: OffsetFetchResponse) -> Result<BTreeMap<TopicPartition, GroupOffset>> {
     let mut offsets = BTreeMap::new();
     let mut add = |topic: &str, index: i32, offset: i64, epoch: i32, metadata: Option<String>| {
         if offset >= 0 {

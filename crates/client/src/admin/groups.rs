@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 
 use milena_protocol::extensions::GROUP_LIVENESS;
 use milena_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
-use milena_protocol::messages::consumer_group_describe_response::{Assignment, Member};
+use milena_protocol::messages::consumer_group_describe_response::{self, Assignment, Member};
 use milena_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
-use milena_protocol::messages::describe_groups_response::DescribedGroupMember;
+use milena_protocol::messages::describe_groups_response::{self, DescribedGroupMember};
 use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use milena_protocol::messages::list_groups_request::ListGroupsRequest;
 use milena_protocol::messages::list_groups_response::ListedGroup;
@@ -111,17 +111,10 @@ impl Admin {
 
     /// Describes a classic or KIP-848 group. An unknown group is the error `GROUP_ID_NOT_FOUND`.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription> {
-        let mut description = match self.describe_consumer_group(group).await {
-            Err(error)
-                if error.kind() == ErrorKind::UnsupportedVersion
-                    || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)) =>
-            {
-                self.describe_classic_group(group).await?
-            }
-            described => described?,
-        };
-        description.members.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(description)
+        match self.describe_consumer_group(group).await {
+            Err(error) if may_be_classic(&error) => self.describe_classic_group(group).await,
+            described => described,
+        }
     }
 
     /// Deletes an empty group and its offsets.
@@ -161,16 +154,7 @@ impl Admin {
             check(group.error_code, group.error_message.as_deref()).map(|()| group)
         });
         let group = described.await?;
-        Ok(GroupDescription {
-            id: group.group_id,
-            group_type: "Consumer".to_owned(),
-            state: group.group_state,
-            assignor: group.assignor_name,
-            coordinator: self.cluster.coordinator(&target, self.cluster.deadline()).await?,
-            epoch: Some(group.group_epoch),
-            target_assignment_epoch: Some(group.assignment_epoch),
-            members: group.members.into_iter().map(consumer_member).collect(),
-        })
+        Ok(consumer_group(group, self.cluster.coordinator(&target, self.cluster.deadline()).await?))
     }
 
     async fn describe_classic_group(&self, id: &str) -> Result<GroupDescription> {
@@ -185,18 +169,46 @@ impl Admin {
         if group.group_state == "Dead" {
             return Err(failure(ErrorCode::GroupIdNotFound, format!("group {id} does not exist")));
         }
-        let of_consumers = group.protocol_type == "consumer";
-        Ok(GroupDescription {
-            id: group.group_id,
-            group_type: "Classic".to_owned(),
-            state: group.group_state,
-            assignor: group.protocol_data,
-            coordinator: self.cluster.coordinator(&target, self.cluster.deadline()).await?,
-            epoch: None,
-            target_assignment_epoch: None,
-            members: group.members.into_iter().map(|member| classic_member(member, of_consumers)).collect(),
-        })
+        Ok(classic_group(group, self.cluster.coordinator(&target, self.cluster.deadline()).await?))
     }
+}
+
+/// Whether this answer to ConsumerGroupDescribe leaves open that the group is a classic one.
+pub(super) fn may_be_classic(error: &crate::Error) -> bool {
+    error.kind() == ErrorKind::UnsupportedVersion
+        || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
+}
+
+pub(super) fn consumer_group(group: consumer_group_describe_response::DescribedGroup, coordinator: Node) -> GroupDescription {
+    GroupDescription {
+        id: group.group_id,
+        group_type: "Consumer".to_owned(),
+        state: group.group_state,
+        assignor: group.assignor_name,
+        coordinator,
+        epoch: Some(group.group_epoch),
+        target_assignment_epoch: Some(group.assignment_epoch),
+        members: by_id(group.members.into_iter().map(consumer_member).collect()),
+    }
+}
+
+pub(super) fn classic_group(group: describe_groups_response::DescribedGroup, coordinator: Node) -> GroupDescription {
+    let of_consumers = group.protocol_type == "consumer";
+    GroupDescription {
+        id: group.group_id,
+        group_type: "Classic".to_owned(),
+        state: group.group_state,
+        assignor: group.protocol_data,
+        coordinator,
+        epoch: None,
+        target_assignment_epoch: None,
+        members: by_id(group.members.into_iter().map(|member| classic_member(member, of_consumers)).collect()),
+    }
+}
+
+fn by_id(mut members: Vec<GroupMember>) -> Vec<GroupMember> {
+    members.sort_by(|a, b| a.id.cmp(&b.id));
+    members
 }
 
 /// Brokers send the type in lower case, and none before ListGroups 5.

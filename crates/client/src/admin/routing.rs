@@ -13,6 +13,8 @@ use crate::{Error, ErrorKind, Result, TopicPartition};
 
 /// How long a partition that is missing from the metadata is retried. A new topic takes a moment to reach every broker.
 const UNKNOWN_PARTITION_GRACE: Duration = Duration::from_millis(500);
+/// How many topics or groups one request names. Kafka's controller writes at most 10,000 records for a request.
+pub(super) const ITEMS_PER_REQUEST: usize = 250;
 
 impl Admin {
     /// Sends `request` until `read` accepts the response, fails permanently or the API timeout passes.

@@ -103,6 +103,11 @@ impl Pool {
         }
     }
 
+    /// The next connection to `address` on `lane` is opened without a back-off.
+    pub(super) fn close(&self, address: &str, lane: Lane) {
+        lock(&self.slots).remove(&(address.to_owned(), lane)).and_then(|slot| slot.open()).inspect(Connection::close);
+    }
+
     fn slot(&self, address: &str, lane: Lane) -> Arc<Slot> {
         let create = || {
             let backoff = Backoff::new(self.config.reconnect_backoff, self.config.reconnect_backoff_max);

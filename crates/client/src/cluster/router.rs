@@ -76,6 +76,14 @@ impl Router {
         self.links.get(&node.id)?.as_ref()
     }
 
+    /// Closes the data connection to `node`, whose requests then fail. Unlike a lost connection, that says nothing about the metadata.
+    pub(crate) fn abandon(&mut self, node: i32) {
+        if let Some(Some(connection)) = self.links.get(&node) {
+            self.cluster.0.pool.close(connection.address(), Lane::Data);
+            self.links.remove(&node);
+        }
+    }
+
     pub(crate) fn demand(&mut self, demand: Demand) {
         self.demand = self.demand.max(demand);
     }

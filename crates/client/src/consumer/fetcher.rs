@@ -49,6 +49,9 @@ struct Source {
     session: Session,
     connection: Option<Connection>,
     fetching: bool,
+    /// The fetch in flight asks only for the ends of partitions, so the broker holds it for up to `fetch.max.wait.ms`.
+    is_held: bool,
+    is_abandoned: bool,
     unconsumed: Arc<AtomicUsize>,
     /// Offset lookups in flight. A fetch waits for them, because their partitions could not join it until it returns.
     lookups: usize,
@@ -129,6 +132,7 @@ impl Fetcher {
         }
         let mut plan = Planner { now, config: &shared.config, metadata: &metadata, readiness }.plan(&mut state);
         self.start_lookups(&mut plan, &mut state);
+        self.abandon_void_fetches(&plan, &mut state);
         if plan.needs_metadata {
             let is_new = state.partitions.keys().any(|partition| !self.requested.contains(partition.topic()));
             self.router.demand(if is_new { Demand::NewTopic } else { Demand::Stale });
@@ -148,6 +152,16 @@ impl Fetcher {
             self.fetch(&metadata.nodes[&node], wanted, max_bytes);
         }
         Some(plan.wake_at)
+    }
+
+    /// A broker serves a connection's requests in order, so a fetch that nobody wants any more would delay the next one.
+    fn abandon_void_fetches(&mut self, plan: &Plan, state: &mut State) {
+        for (node, source) in self.sources.iter_mut().filter(|(node, source)| source.is_held && plan.sources.contains(node)) {
+            if source.session.partitions.iter().all(|(name, wanted)| state.expects(name, wanted).is_none()) {
+                (source.is_held, source.is_abandoned) = (false, true);
+                self.router.abandon(*node);
+            }
+        }
     }
 
     fn start_lookups(&mut self, plan: &mut Plan, state: &mut State) {
@@ -211,6 +225,10 @@ impl Fetcher {
             ..Default::default()
         };
         let source = self.sources.entry(node.id).or_default();
+        let state = lock(&self.shared.state);
+        let end = |name: &TopicPartition| state.partitions.get(name).and_then(|partition| partition.end_offset);
+        source.is_held = wanted.iter().all(|(name, wanted)| end(name).is_some_and(|end| wanted.offset >= end));
+        drop(state);
         let version = source.session.prepare(&mut request, wanted, highest, wire_size(config.partition_max_bytes));
         (source.fetching, source.connection) = (true, Some(connection.clone()));
         let options =
@@ -221,7 +239,11 @@ impl Fetcher {
 
     fn on_response(&mut self, node: i32, response: Result<FetchResponse>) {
         let source = self.sources.entry(node).or_default();
-        source.fetching = false;
+        (source.fetching, source.is_held) = (false, false);
+        if std::mem::take(&mut source.is_abandoned) {
+            source.session.on_failure();
+            return;
+        }
         let error = match response.and_then(|response| Error::check(response.error_code, None).map(|()| response)) {
             Ok(response) => {
                 source.session.on_response(response.session_id);

@@ -30,6 +30,19 @@ async fn seek_moves_the_position_and_discards_buffered_records() {
 }
 
 #[tokio::test]
+async fn a_fetch_that_waits_at_the_end_does_not_delay_the_one_after_a_seek() {
+    let topic = Topic::create(1).await;
+    topic.fill(0..3).await;
+    let options = [("fetch.max.wait.ms", "100000"), ("request.timeout.ms", "120000")];
+    let (mut consumer, partition) = (topic.reader(bootstrap(), &options), &topic.partitions[0]);
+    for _ in 0..3 {
+        assert_eq!(numbers(&take(&mut consumer, 3).await), [0, 1, 2]);
+        assert_silent(&mut consumer).await;
+        consumer.seek(partition, SeekTo::Offset(0)).unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_paused_partition_resumes_where_it_stopped() {
     let topic = Topic::create(2).await;
     topic.fill(0..100).await;

@@ -12,6 +12,7 @@ mod failover;
 mod fetch_faults;
 mod fixture;
 mod groups;
+mod many_items;
 mod oauth;
 mod pausing;
 mod produce_faults;

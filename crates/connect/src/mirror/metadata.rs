@@ -51,7 +51,12 @@ pub(super) const OPTIONS: &[Key] = &[
         "target",
         "Whose defaults apply to options a topic does not set.",
     ),
-    Key::with_default("sync.topic.acls.enabled", Kind::Boolean, "false", "Whether the ACLs of topics are copied. A revoked one is not removed."),
+    Key::with_default(
+        "sync.topic.acls.enabled",
+        Kind::Boolean,
+        "false",
+        "Whether the ACLs of topics are copied. A revoked one is not removed.",
+    ),
     Key::with_default("sync.topic.acls.interval.seconds", SECONDS, "600", "How often."),
     Key::optional("reverse.topics", Kind::Patterns, "The topics that the opposite flow copies under the same names. They are refused."),
     Key::optional("reverse.topics.exclude", Kind::Patterns, "The exceptions to reverse.topics."),

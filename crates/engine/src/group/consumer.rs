@@ -42,6 +42,7 @@ use rpds::RedBlackTreeMapSync;
 use super::cause::TriggeringMember;
 use super::records::consumer::partition_metadata_key;
 use super::records::{ConsumerFact, GroupEpoch, Record, TargetEpoch};
+use super::tally::Tally;
 use super::turn::Turn;
 use super::{GroupId, InstanceId, MemberId, TopicName};
 use crate::types::{PartitionIndex, Timestamp, TopicId};
@@ -87,6 +88,9 @@ pub(super) struct ConsumerGroup {
     owners: RedBlackTreeMapSync<(TopicId, PartitionIndex), MemberId>,
     /// Follows from `members` (C3).
     instances: RedBlackTreeMapSync<InstanceId, MemberId>,
+    /// The topics that members name, and their regular expressions. Both follow from `members`.
+    named: Tally<BTreeSet<TopicName>>,
+    patterns: Tally<String>,
 }
 
 impl Default for ConsumerGroup {
@@ -99,6 +103,8 @@ impl Default for ConsumerGroup {
             regexes: RedBlackTreeMapSync::new_sync(),
             owners: RedBlackTreeMapSync::new_sync(),
             instances: RedBlackTreeMapSync::new_sync(),
+            named: Tally::default(),
+            patterns: Tally::default(),
         }
     }
 }
@@ -125,6 +131,7 @@ impl ConsumerGroup {
             ConsumerFact::TargetEpoch(target) => self.target = target.unwrap_or(Self::default().target),
             ConsumerFact::Member(id, Some(profile)) => {
                 self.forget_instance_of(&id);
+                self.count_subscription(&id, &profile.topics, &profile.regex);
                 if let Some(instance) = &profile.instance {
                     self.instances.insert_mut(instance.clone(), id.clone());
                 }
@@ -134,6 +141,7 @@ impl ConsumerGroup {
             ConsumerFact::Member(id, None) => {
                 self.set_current(&id, Current::default());
                 self.forget_instance_of(&id);
+                self.count_subscription(&id, &BTreeSet::new(), &String::new());
                 self.members.remove_mut(&id);
             }
             ConsumerFact::Target(id, Some(assignment)) => self.targets.insert_mut(id, Arc::new(assignment)),
@@ -149,6 +157,12 @@ impl ConsumerGroup {
             ConsumerFact::Regex(regex, Some(resolved)) => self.regexes.insert_mut(regex, Arc::new(resolved)),
             ConsumerFact::Regex(regex, None) => _ = self.regexes.remove_mut(&regex),
         }
+    }
+
+    fn count_subscription(&mut self, id: &MemberId, topics: &BTreeSet<TopicName>, regex: &String) {
+        let old = self.members.get(id).cloned().unwrap_or_default();
+        self.named.replace(&old.profile.topics, topics);
+        self.patterns.replace(&old.profile.regex, regex);
     }
 
     fn forget_instance_of(&mut self, id: &MemberId) {
@@ -223,21 +237,16 @@ impl ConsumerGroup {
 
     /// What any member reads.
     pub(super) fn subscriptions(&self) -> BTreeSet<TopicName> {
-        let mut topics = BTreeSet::new();
-        for member in self.members.values() {
-            topics.extend(member.profile.topics.iter().cloned());
-        }
-        let used = self.members.values().map(|member| &member.profile.regex).collect::<BTreeSet<_>>();
-        for resolved in used.into_iter().filter_map(|regex| self.regexes.get(regex)) {
-            topics.extend(resolved.topics.iter().cloned());
-        }
-        topics
+        self.read_topics().flatten().cloned().collect()
     }
 
     /// Whether a member reads the topic.
     pub(super) fn reads(&self, topic: &TopicName) -> bool {
-        let by_regex = |regex: &String| self.regexes.get(regex).is_some_and(|resolved| resolved.topics.contains(topic));
-        self.members.values().any(|member| member.profile.topics.contains(topic) || by_regex(&member.profile.regex))
+        self.read_topics().any(|topics| topics.contains(topic))
+    }
+
+    fn read_topics(&self) -> impl Iterator<Item = &BTreeSet<TopicName>> {
+        self.named.distinct().chain(self.patterns.distinct().filter_map(|regex| Some(&self.regexes.get(regex)?.topics)))
     }
 
     /// The assignor that most members ask for; of equals the one that the broker names first, which is also whose nobody asks.

@@ -40,6 +40,7 @@ pub mod share;
 mod start_over;
 pub mod streams;
 mod subscription;
+mod tally;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::group_config::{GroupConfig, MembershipOptions};
@@ -24,6 +25,7 @@ pub use self::heartbeat::ShareHeartbeat;
 pub use self::state_topics::{StateTopics, StateWork};
 use super::records::{GroupEpoch, Record, ShareFact, TargetEpoch};
 use super::shard::{Decision, GroupShard};
+use super::tally::Tally;
 use super::timers::{Session, Timer};
 use super::turn::Turn;
 use super::{Assignment, Cause, GroupId, GroupType, MemberId, Options, Reply, TopicName, Watched};
@@ -105,8 +107,11 @@ pub struct ShareMember {
 pub struct ShareGroup {
     epoch: GroupEpoch,
     target_epoch: TargetEpoch,
-    members: BTreeMap<MemberId, ShareMember>,
-    targets: BTreeMap<MemberId, Assignment>,
+    members: BTreeMap<MemberId, Arc<ShareMember>>,
+    /// A work queue records none.
+    targets: BTreeMap<MemberId, Arc<Assignment>>,
+    /// Follows from `members`.
+    subscriptions: Tally<BTreeSet<TopicName>>,
     topics: StateTopics,
 }
 
@@ -130,7 +135,8 @@ impl Default for ShareGroup {
     fn default() -> Self {
         // A member's epoch is a target epoch, and 0 means joining.
         let (epoch, target_epoch) = (GroupEpoch { epoch: 1, metadata_hash: 0 }, TargetEpoch { epoch: 1, assigned_at: Timestamp(0) });
-        Self { epoch, target_epoch, members: BTreeMap::new(), targets: BTreeMap::new(), topics: StateTopics::default() }
+        let (members, targets) = (BTreeMap::new(), BTreeMap::new());
+        Self { epoch, target_epoch, members, targets, subscriptions: Tally::default(), topics: StateTopics::default() }
     }
 }
 
@@ -148,7 +154,7 @@ impl ShareGroup {
         self.target_epoch.epoch
     }
 
-    pub fn members(&self) -> &BTreeMap<MemberId, ShareMember> {
+    pub fn members(&self) -> &BTreeMap<MemberId, Arc<ShareMember>> {
         &self.members
     }
 
@@ -188,14 +194,21 @@ impl ShareGroup {
 
     fn apply(&mut self, fact: ShareFact) {
         match fact {
-            ShareFact::Member(id, Some(profile)) => self.members.entry(id).or_default().profile = profile,
-            ShareFact::Member(id, None) => _ = self.members.remove(&id),
+            ShareFact::Member(id, Some(profile)) => {
+                let member = Arc::make_mut(self.members.entry(id).or_default());
+                self.subscriptions.replace(&member.profile.topics, &profile.topics);
+                member.profile = profile;
+            }
+            ShareFact::Member(id, None) => {
+                let member = self.members.remove(&id).unwrap_or_default();
+                self.subscriptions.replace(&member.profile.topics, &BTreeSet::new());
+            }
             ShareFact::Epoch(epoch) => self.epoch = epoch.unwrap_or(self.epoch),
             ShareFact::TargetEpoch(epoch) => self.target_epoch = epoch.unwrap_or(self.target_epoch),
-            ShareFact::Target(id, Some(target)) => _ = self.targets.insert(id, target),
+            ShareFact::Target(id, Some(target)) => _ = self.targets.insert(id, Arc::new(target)),
             ShareFact::Target(id, None) => _ = self.targets.remove(&id),
             ShareFact::Current(id, Some(current)) => {
-                let member = self.members.entry(id).or_default();
+                let member = Arc::make_mut(self.members.entry(id).or_default());
                 (member.epoch, member.previous_epoch, member.assigned) = current;
             }
             // The member's own tombstone follows.

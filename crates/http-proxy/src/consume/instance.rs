@@ -3,7 +3,6 @@
 //! Between requests the task keeps polling with its partitions paused. The instance therefore takes part in rebalances while its
 //! caller is busy, and holds no fetched records. Only a fetch resumes the partitions.
 
-use std::collections::BTreeSet;
 use std::collections::{BTreeSet, HashSet};
 use std::future::ready;
 use std::sync::Arc;
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
-use tokio::sync::{watch, Notify, OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::command::{Command, Creation, Fetch, Seek};
@@ -180,7 +179,13 @@ impl Instance {
         drop(reply.send(result));
     }
 
-    async fn fetch(&mut self, fetch: &Fetch, (clients, access): (Arc<Clients>, Access), (arrived, mut newer): (Instant, watch::Receiver<u64>), mut reply: Responder) {
+    async fn fetch(
+        &mut self,
+        fetch: &Fetch,
+        (clients, access): (Arc<Clients>, Access),
+        (arrived, mut newer): (Instant, watch::Receiver<u64>),
+        mut reply: Responder,
+    ) {
         let content_type = match records_type(&fetch.accepted, self.format) {
             Ok(content_type) => content_type,
             Err(failure) => return drop(reply.send(Err(failure))),

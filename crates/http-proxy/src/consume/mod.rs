@@ -159,9 +159,10 @@ pub(crate) async fn call(instances: &Instances, operation: InstanceOperation, ca
 }
 
 fn not_found() -> Failure {
-    Code::InstanceNotFound
-        .because("The proxy has no such consumer instance. Send its requests to its base_uri, because no other proxy has it. An instance \
-             ends when it is idle or its proxy stops; then create it again")
+    Code::InstanceNotFound.because(
+        "The proxy has no such consumer instance. Send its requests to its base_uri, because no other proxy has it. An instance \
+             ends when it is idle or its proxy stops; then create it again",
+    )
 }
 
 fn too_many_instances(instances: &Instances) -> Failure {

@@ -7,8 +7,25 @@ use axum::http::HeaderName;
 /// A header is stored if one of the words in its name is among these: it describes the content, the signature, the time, the event or
 /// the delivery.
 const STORED_WORDS: [&str; 19] = [
-    "content", "ce", "signature", "sig", "hmac", "digest", "algo", "cert", "timestamp", "time", "event", "topic", "delivery", "transmission",
-    "message", "hook", "webhook", "svix", "idempotency",
+    "content",
+    "ce",
+    "signature",
+    "sig",
+    "hmac",
+    "digest",
+    "algo",
+    "cert",
+    "timestamp",
+    "time",
+    "event",
+    "topic",
+    "delivery",
+    "transmission",
+    "message",
+    "hook",
+    "webhook",
+    "svix",
+    "idempotency",
 ];
 /// A header whose name has one of these endings is taken for a credential.
 const CREDENTIAL_ENDINGS: [&str; 19] = [
@@ -76,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_headers_that_a_consumer_needs_or_that_an_option_names_are_stored() {
-        let stored = StoredHeaders { added: StoredHeaders::names("X_Tenant,Authorization").unwrap(), excluded: vec!["x-event-key".to_owned()] };
+        let stored =
+            StoredHeaders { added: StoredHeaders::names("X_Tenant,Authorization").unwrap(), excluded: vec!["x-event-key".to_owned()] };
         let contains = |name: &str| stored.contains(&name.parse().unwrap());
         let needed = "content-type x-hub-signature-256 x-github-event x-github-delivery stripe-signature webhook-id svix-id ce-source \
             x-shopify-hmac-sha256 x-shopify-topic x-slack-request-timestamp paypal-transmission-sig paypal-cert-url x-tenant";

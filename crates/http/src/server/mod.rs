@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Response;
 pub use http::Request;
+use http::Response;
 pub use http::request::Parts;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;

@@ -45,7 +45,8 @@ pub(crate) async fn serve(socket: TcpListener, app: Arc<App>, stop: impl Future<
             if request.method() == "GET" && request.uri().path() == "/metrics" {
                 return Ok(response(Ok(metrics::render(&app).await.into()), "text/plain; version=0.0.4"));
             }
-            let deletes_context = request.method() == "DELETE" && matches!(segments(request.uri().path()).as_deref(), Ok([first, _]) if first == "contexts");
+            let deletes_context =
+                request.method() == "DELETE" && matches!(segments(request.uri().path()).as_deref(), Ok([first, _]) if first == "contexts");
             let mut response = response(Box::pin(handle(&app, request)).await, CONTENT_TYPE);
             if deletes_context && response.status() == StatusCode::OK {
                 (*response.status_mut(), *response.body_mut()) = (StatusCode::NO_CONTENT, Body::empty());
@@ -126,14 +127,21 @@ async fn authenticate(app: &App, parts: &Parts, address: IpAddr) -> Result<Optio
 async fn read_body<'a>(app: &'a App, body: Body, parts: &Parts) -> Result<(Bytes, SemaphorePermit<'a>)> {
     let is_gzip = milena_gateway::is_gzip(parts);
     let permits = |bytes: usize| if bytes <= SMALL_BODY_BYTES { 0 } else { bytes };
-    let declared = body.size_hint().upper().filter(|_| is_gzip != Ok(true)).and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX).min(MAX_BODY_BYTES);
+    let declared = body
+        .size_hint()
+        .upper()
+        .filter(|_| is_gzip != Ok(true))
+        .and_then(|bytes| usize::try_from(bytes).ok())
+        .unwrap_or(usize::MAX)
+        .min(MAX_BODY_BYTES);
     let permit = timeout(BODY_TIMEOUT, app.bodies.acquire_many(permits(declared).try_into().expect("it is at most the limit"))).await;
     let mut permit = permit.ok().and_then(|it| it.ok()).ok_or_else(super::busy)?;
     let body = timeout(BODY_TIMEOUT, to_bytes(body, MAX_BODY_BYTES)).await;
     let body = body.map_err(|_| Code::RequestTimeout.because("The request body did not arrive in time"))?;
     let body =
         body.map_err(|_| Code::TooLarge.because(format_args!("The request body is incomplete or has more than {MAX_BODY_BYTES} bytes")))?;
-    let body = if is_gzip.map_err(undecodable)? { milena_gateway::gunzip(&body, MAX_BODY_BYTES).map_err(undecodable)?.into() } else { body };
+    let body =
+        if is_gzip.map_err(undecodable)? { milena_gateway::gunzip(&body, MAX_BODY_BYTES).map_err(undecodable)?.into() } else { body };
     // A chunked or compressed body has no declared length.
     drop(permit.split(permit.num_permits().saturating_sub(permits(body.len()))));
     Ok((body, permit))

@@ -42,7 +42,14 @@ impl Avro {
 
     fn print(&self, first_defined: Id, form: Form) -> Option<String> {
         let (normalizes, sorts_properties) = (form == Form::Normalized, form != Form::Written);
-        let mut printer = Printer { avro: self, first_defined, normalizes, sorts_properties, omits_generator_options: form == Form::Comparable, printed: HashSet::new() };
+        let mut printer = Printer {
+            avro: self,
+            first_defined,
+            normalizes,
+            sorts_properties,
+            omits_generator_options: form == Form::Comparable,
+            printed: HashSet::new(),
+        };
         printer.schema(self.root, "", 0).map(|json| json.to_string())
     }
 }

@@ -172,7 +172,8 @@ impl RegistryClient {
         let subject = entry["subject"].as_str().unwrap_or_default();
         let context = subject.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or("", |end| &subject[..end + 3]).to_owned();
         let definition: Definition = typed(entry)?;
-        Schema::parse_stored(definition.format, &definition.text, &self.referenced(&definition, &context)?.sources()).map(|schema| schema.with_rules_of(&definition))
+        Schema::parse_stored(definition.format, &definition.text, &self.referenced(&definition, &context)?.sources())
+            .map(|schema| schema.with_rules_of(&definition))
     }
 
     fn entry_of(&self, id: i32) -> Result<Value> {
@@ -187,7 +188,8 @@ impl RegistryClient {
 
     /// Fetches the references of a definition that need not be registered, and parses it.
     pub fn parse(&self, definition: &Definition) -> Result<Schema> {
-        Schema::parse_stored(definition.format, &definition.text, &self.referenced(definition, "")?.sources()).map(|schema| schema.with_rules_of(definition))
+        Schema::parse_stored(definition.format, &definition.text, &self.referenced(definition, "")?.sources())
+            .map(|schema| schema.with_rules_of(definition))
     }
 
     fn referenced(&self, definition: &Definition, context: &str) -> Result<Referenced> {

@@ -53,7 +53,11 @@ fn add_principal(merged: &mut DeclaredAccess, principal: String, declared: Decla
 }
 
 fn covers(resource: &AclResource, topic: &str) -> bool {
-    let matches = if resource.pattern == AclPatternType::Prefixed { topic.starts_with(&resource.name) } else { [topic, "*"].contains(&&*resource.name) };
+    let matches = if resource.pattern == AclPatternType::Prefixed {
+        topic.starts_with(&resource.name)
+    } else {
+        [topic, "*"].contains(&&*resource.name)
+    };
     resource.kind == AclResourceType::Topic && matches
 }
 
@@ -105,11 +109,19 @@ impl<'a> Review<'a> {
                 // `check_grant` has the ACLs of other teams' principals.
                 let mut own = file.access.acls.iter().filter(|(acl, _)| file.claim(&acl.principal).is_some());
                 if let Some((_, origin)) = own.find(|(acl, _)| acl.permission == AclPermissionType::Allow && covers(&acl.resource, name)) {
-                    self.object(file, origin, format!("{owner} declares the topic {name}, so only that file can grant it; move this ACL there"))?;
+                    self.object(
+                        file,
+                        origin,
+                        format!("{owner} declares the topic {name}, so only that file can grant it; move this ACL there"),
+                    )?;
                 }
                 let schemas = &declarations[file.index].schemas;
                 if let Some(schema) = ["key", "value"].iter().find_map(|part| schemas.get(&format!("{name}-{part}"))) {
-                    self.object(file, &schema.origin, format!("{owner} declares the topic {name}, so only that file can declare its subjects"))?;
+                    self.object(
+                        file,
+                        &schema.origin,
+                        format!("{owner} declares the topic {name}, so only that file can declare its subjects"),
+                    )?;
                 }
             }
         }

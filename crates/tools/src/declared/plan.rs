@@ -1,5 +1,7 @@
 //! Compares declared topics with a cluster, and makes the changes.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use milena_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewTopic, TopicDescription};
 use milena_config::topic_config::collision_key;
 use milena_protocol::ErrorCode;
@@ -61,11 +63,9 @@ impl<'a> Plan<'a> {
             let mut results = admin.validate_topics(&self.new_topics()).await?;
             refusals.extend(self.missing.iter().filter_map(|topic| Some((*topic, results.remove(&topic.name)?.err()?))));
         }
-        for Update { topic, partitions, options } in &self.updates {
-            if !options.is_empty() {
-                let result = admin.validate_configs(&ConfigResource::topic(&topic.name), options).await;
-                refusals.extend(result.err().map(|error| (*topic, error)));
-            }
+        let mut results = admin.validate_topic_configs(&self.option_changes()).await?;
+        for Update { topic, partitions, .. } in &self.updates {
+            refusals.extend(results.remove(&topic.name).and_then(|result| Some((*topic, result.err()?))));
             if let Some(total) = partitions {
                 refusals.extend(admin.validate_partitions(&topic.name, *total).await.err().map(|error| (*topic, error)));
             }
@@ -95,21 +95,24 @@ impl<'a> Plan<'a> {
         // Older clusters do not list their fenced brokers, which can get replicas too.
         let brokers = admin.describe_cluster_with_fenced().await.ok().map(|cluster| cluster.nodes.len());
         let existing = admin.list_topics().await?;
-        let taken = Vec::from_iter(existing.iter().map(|topic| &topic.name).chain(self.missing.iter().map(|topic| &topic.name)));
-        for topic in self.missing.iter().filter(|topic| names.contains(&&topic.name)) {
+        let mut taken = BTreeMap::<_, Vec<&String>>::new();
+        for name in existing.iter().map(|topic| &topic.name).chain(self.missing.iter().map(|topic| &topic.name)) {
+            taken.entry(collision_key(name)).or_default().push(name);
+        }
+        let names = BTreeSet::from_iter(names);
+        for topic in self.missing.iter().filter(|topic| names.contains(&&&topic.name)) {
             let factor = topic.replication_factor.and_then(|factor| usize::try_from(factor).ok());
             if let Some((factor, brokers)) = factor.zip(brokers).filter(|(factor, brokers)| factor > brokers) {
                 self.problems.push(topic.remark(format!("its replication factor {factor} is above the number of brokers, {brokers}")));
             }
-            let unified = collision_key(&topic.name);
-            if let Some(other) = taken.iter().find(|other| ***other != topic.name && collision_key(other) == unified) {
+            if let Some(other) = taken[&collision_key(&topic.name)].iter().find(|other| ***other != topic.name) {
                 self.problems.push(topic.remark(format!("the name collides with {other}, because they differ only in `.` and `_`")));
             }
         }
         Ok(())
     }
 
-    /// Stops at the first failure. The changes before it stay.
+    /// Reports the first failure. The changes that have succeeded stay.
     pub(crate) async fn execute(&self, admin: &Admin) -> Result<()> {
         if !self.missing.is_empty() {
             let mut results = admin.try_create_topics(&self.new_topics()).await?.into_map();
@@ -117,16 +120,20 @@ impl<'a> Plan<'a> {
                 return rejected(problem);
             }
         }
-        for Update { topic, partitions, options } in &self.updates {
+        let mut results = admin.try_alter_topic_configs(&self.option_changes()).await?.into_map();
+        for Update { topic, partitions, .. } in &self.updates {
             let failure = |error| Failure::Rejected(topic.remark(error));
-            if !options.is_empty() {
-                admin.alter_configs(&ConfigResource::topic(&topic.name), options).await.map_err(failure)?;
-            }
+            results.remove(&topic.name).transpose().map_err(failure)?;
             if let Some(total) = partitions {
                 admin.create_partitions(&topic.name, *total, None).await.map_err(failure)?;
             }
         }
         Ok(())
+    }
+
+    fn option_changes(&self) -> Vec<(&str, &[ConfigChange])> {
+        let changed = self.updates.iter().filter(|update| !update.options.is_empty());
+        changed.map(|update| (update.topic.name.as_str(), update.options.as_slice())).collect()
     }
 
     fn new_topics(&self) -> Vec<NewTopic> {

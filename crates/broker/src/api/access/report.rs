@@ -38,7 +38,12 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
 
 /// The numbers of the operations that the caller could perform on each resource from `address`. Nothing is logged or remembered, so the
 /// address has no effect on the caller's other requests.
-pub(in crate::api) fn operations_from(context: &Context<'_>, address: IpAddr, names: &[String], resource: fn(&str) -> Resource<'_>) -> Result<Vec<Vec<i8>>, Refusal> {
+pub(in crate::api) fn operations_from(
+    context: &Context<'_>,
+    address: IpAddr,
+    names: &[String],
+    resource: fn(&str) -> Resource<'_>,
+) -> Result<Vec<Vec<i8>>, Refusal> {
     use Operation::{Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
     if names.len() > TOPICS_PER_REQUEST {
         return Err(Refusal::because(ErrorCode::PolicyViolation, &format_args!("a request may name {TOPICS_PER_REQUEST} topics")));
@@ -47,8 +52,7 @@ pub(in crate::api) fn operations_from(context: &Context<'_>, address: IpAddr, na
     let is_loaded = are_acls_loaded(context.broker);
     let image = context.node.image();
     let allowed = |name: &String| {
-        let may =
-            |operation: &Operation| subject.as_ref().is_none_or(|it| is_loaded && it.may(image.acls(), *operation, resource(name)));
+        let may = |operation: &Operation| subject.as_ref().is_none_or(|it| is_loaded && it.may(image.acls(), *operation, resource(name)));
         [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             .into_iter()
             .filter(may)

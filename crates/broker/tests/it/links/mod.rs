@@ -505,7 +505,11 @@ fn a_failover_leaves_no_offset_ahead_of_the_results_of_its_transaction() {
         let begin = async || {
             call(&pair.source, &transactions::find_coordinator("id"), 4).await;
             let identity = call(&pair.source, &transactions::init("id", 60_000), 5).await;
-            (identity.error_code == 0).then(|| Transactor { id: "id".to_owned(), producer_id: identity.producer_id, epoch: identity.producer_epoch })
+            (identity.error_code == 0).then(|| Transactor {
+                id: "id".to_owned(),
+                producer_id: identity.producer_id,
+                epoch: identity.producer_epoch,
+            })
         };
         let producer = pair.source.wait_for("a producer ID", begin).await;
         call(&pair.source, &producer.add_partition(("results", 0)), 3).await;

@@ -87,7 +87,8 @@ fn a_replaced_broker_neither_restarts_the_retention_nor_expires_a_backfill() {
 #[test]
 fn planned_changes_of_leader_lose_nothing_with_acks_1() {
     simulate(3, async {
-        let mut cluster = TestCluster::builder().combined(3).disk_latency(Duration::from_millis(5)..=Duration::from_millis(40)).start().await;
+        let mut cluster =
+            TestCluster::builder().combined(3).disk_latency(Duration::from_millis(5)..=Duration::from_millis(40)).start().await;
         create(&cluster, &ALL, &[]).await;
         let mut acknowledged = Vec::new();
         for round in 0..4 {
@@ -119,7 +120,11 @@ fn planned_changes_of_leader_lose_nothing_with_acks_1() {
         let stored = read(&cluster, 1, 0).await.unwrap();
         assert!(acknowledged.len() > 20);
         for (offset, value) in acknowledged {
-            assert_eq!(stored.get(usize::try_from(offset).unwrap()).and_then(|record| record.value.as_deref()), Some(&value[..]), "{offset}");
+            assert_eq!(
+                stored.get(usize::try_from(offset).unwrap()).and_then(|record| record.value.as_deref()),
+                Some(&value[..]),
+                "{offset}"
+            );
         }
     });
 }

@@ -104,3 +104,19 @@ fn the_list_ranks_known_lag_before_an_upper_bound() {
     assert_eq!(Vec::from_iter(piped.split_whitespace()), ["GROUP", "TYPE", "PROTOCOL", "queue", "Share", "share"]);
     assert!(broker.tool("group describe queue --wide").succeeded().stdout.contains("Share group queue: Empty"));
 }
+
+#[test]
+fn many_groups_have_the_lag_that_each_has_alone() {
+    let broker = broker_with_a_group();
+    for offset in 0..9 {
+        broker.tool(&format!("group reset-offsets g{offset} --topic mails:1 --to-offset {offset} --execute")).succeeded();
+    }
+    let all = broker.tool("consumer-groups --describe --all-groups --output json").succeeded().json();
+    assert_eq!(all.as_array().unwrap().len(), 10);
+    for group in all.as_array().unwrap() {
+        let alone = broker.tool(&format!("consumer-groups --describe --group {} --output json", group["group"].as_str().unwrap()));
+        assert_eq!(*group, alone.succeeded().json()[0]);
+    }
+    let listed = broker.tool("group list --wide").succeeded().stdout;
+    assert!(listed.lines().any(|line| line.starts_with("g8 ") && line.contains(" 22 ")), "{listed}");
+}

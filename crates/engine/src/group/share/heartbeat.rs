@@ -113,7 +113,7 @@ impl Draft<'_, '_> {
 
     /// The subscribed topics that exist.
     pub(super) fn subscribed(&self) -> impl Iterator<Item = &Topic> {
-        let names: BTreeSet<&TopicName> = self.group.members.values().flat_map(|member| &member.profile.topics).collect();
+        let names: BTreeSet<&TopicName> = self.group.subscriptions.distinct().flatten().collect();
         names.into_iter().filter_map(|name| self.image.topic(name.as_str()).map(|topic| &**topic))
     }
 
@@ -125,7 +125,8 @@ impl Draft<'_, '_> {
             bytes.extend((self.group.topics.initialized.get(&topic.id).map_or(0, BTreeSet::len) as u64).to_be_bytes());
         }
         if !bytes.is_empty() && self.is_work_queue() {
-            bytes.push(1);
+            // Releases that record a work queue's targets add 1, so they assign anew when they take the group over.
+            bytes.push(2);
         }
         if bytes.is_empty() { 0 } else { XxHash3_64::oneshot(&bytes).cast_signed() }
     }
@@ -176,8 +177,8 @@ impl Draft<'_, '_> {
             return wait;
         }
         let now = self.turn.now.wall;
-        for (member, target) in self.assign() {
-            if self.group.targets.get(&member) != Some(&target) {
+        for (member, target) in if self.is_work_queue() { BTreeMap::new() } else { self.assign() } {
+            if self.group.targets.get(&member).is_none_or(|recorded| **recorded != target) {
                 self.record(ShareFact::Target(member, Some(target)));
             }
         }
@@ -186,8 +187,7 @@ impl Draft<'_, '_> {
     }
 
     /// Pairs each topic's partitions with its subscribers round-robin, until every one of both has a partner. Each topic continues with
-    /// the member where the previous one stopped. In a work queue, every member gets up to 64 partitions of each topic, or its share
-    /// if that is more.
+    /// the member where the previous one stopped.
     fn assign(&self) -> BTreeMap<MemberId, Assignment> {
         let mut targets: BTreeMap<_, _> = self.group.members.keys().map(|id| (id.clone(), Assignment::new())).collect();
         let mut paired = 0;
@@ -195,15 +195,6 @@ impl Draft<'_, '_> {
             let Some(partitions) = self.group.topics.initialized.get(&topic.id) else { continue };
             let subscribers = self.group.members.iter().filter(|(_, member)| member.profile.topics.contains(&*topic.name));
             let subscribers: Vec<&MemberId> = subscribers.map(|(id, _)| id).collect();
-            if self.is_work_queue() {
-                let count = partitions.len().div_ceil(subscribers.len()).max(WORK_QUEUE_PARTITIONS).min(partitions.len());
-                for (index, member) in subscribers.iter().enumerate() {
-                    let first = index * partitions.len() / subscribers.len();
-                    let own = partitions.iter().cycle().skip(first).take(count);
-                    targets.entry((*member).clone()).or_default().entry(topic.id).or_default().extend(own);
-                }
-                continue;
-            }
             for partition in partitions.iter().cycle().take(partitions.len().max(subscribers.len())) {
                 targets.entry(subscribers[paired % subscribers.len()].clone()).or_default().entry(topic.id).or_default().insert(*partition);
                 paired += 1;
@@ -212,13 +203,33 @@ impl Draft<'_, '_> {
         targets
     }
 
+    /// Up to 64 partitions of each topic, or the member's share if that is more. All members' targets would not fit into a batch of
+    /// records, so each is derived when its member needs it.
+    fn work_queue_target(&self, id: &MemberId) -> Assignment {
+        let mut target = Assignment::new();
+        for name in &self.group.members[id].profile.topics {
+            let Some(topic) = self.image.topic(name.as_str()) else { continue };
+            let Some(partitions) = self.group.topics.initialized.get(&topic.id) else { continue };
+            let subscribers = self.group.members.iter().filter(|(_, member)| member.profile.topics.contains(name));
+            let (earlier, all) = subscribers.fold((0, 0), |(earlier, all), (other, _)| (earlier + usize::from(other < id), all + 1));
+            let count = partitions.len().div_ceil(all).max(WORK_QUEUE_PARTITIONS).min(partitions.len());
+            target.insert(topic.id, partitions.iter().cycle().skip(earlier * partitions.len() / all).take(count).copied().collect());
+        }
+        target
+    }
+
     /// Moves the member to the target epoch, and returns whether its assignment has changed.
     fn reconcile(&mut self, id: &MemberId) -> bool {
         let member = &self.group.members[id];
-        let mut target = self.group.targets.get(id).cloned().unwrap_or_default();
+        let epoch = self.group.assignment_epoch().max(1);
+        let mut target = match self.is_work_queue() {
+            true if member.epoch == epoch => member.assigned.clone(),
+            true => self.work_queue_target(id),
+            false => self.group.targets.get(id).map(|target| Assignment::clone(target)).unwrap_or_default(),
+        };
         // The target may be older than the member's subscription.
         target.retain(|topic, _| self.image.topic_or_held(*topic).is_some_and(|topic| member.profile.topics.contains(&*topic.name)));
-        let (epoch, has_changed) = (self.group.assignment_epoch().max(1), target != member.assigned);
+        let has_changed = target != member.assigned;
         if has_changed || epoch != member.epoch {
             self.record(ShareFact::Current(id.clone(), Some((epoch, member.epoch, target))));
         }

@@ -111,6 +111,18 @@ fn a_work_queue_gives_every_member_up_to_64_partitions_and_every_partition_a_mem
 }
 
 #[test]
+fn a_heartbeat_of_a_work_queue_records_the_partitions_of_one_member_at_most() {
+    let mut shell = Shell::new();
+    see_queue(&mut shell, 64, true);
+    (0..50).for_each(|number| drop(join(&mut shell, &format!("m{number}"))));
+    shell.pass_ms(1000);
+    ask(&mut shell, heartbeat("m0", 0)).unwrap();
+    assert!(shell.last.len() <= 2, "{:?}", shell.last);
+    assert_eq!(join(&mut shell, "m49").len(), 64);
+    assert_eq!(shell.reloaded().share_group(&group_id()), shell.shard.share_group(&group_id()));
+}
+
+#[test]
 fn a_member_that_leaves_has_not_timed_out() {
     let mut shell = Shell::new();
     join(&mut shell, "a");

@@ -28,14 +28,7 @@ impl Warnings {
     }
 
     /// `value` is the one to be sent, and `line` its source with `--input json`.
-    pub(super) fn check(
-        &mut self,
-        topic: &str,
-        value: Option<&[u8]>,
-        line: Option<&JsonRecord>,
-        input: &Input,
-        context: &mut Context,
-    ) {
+    pub(super) fn check(&mut self, topic: &str, value: Option<&[u8]>, line: Option<&JsonRecord>, input: &Input, context: &mut Context) {
         if self.watches_schemas
             && let Some(warning) = self.of_schema(topic, value, line, input)
         {
@@ -65,4 +58,3 @@ impl Warnings {
         Some(format!("the topic {topic} has a schema, and these values are not encoded with it; {remedy} --value-schema latest"))
     }
 }
-

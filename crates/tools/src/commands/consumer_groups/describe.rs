@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use milena_admin::lag::GroupLag;
+use milena_admin::lag::{GroupLag, survey};
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, GroupDescription, GroupMember, GroupOffset};
 use milena_client::{ErrorCode, TopicPartition};
@@ -47,8 +47,14 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
     let is_overview = has_offsets && (extension.wide || context.is_for_person() && !is_plain);
     let explains = is_overview || arguments.lag_seconds && arguments.output.is_json() && context.mode == Mode::Milena;
     let samples = if explains && !extension.no_causes { Some(Samples::take(admin, groups).await) } else { None };
+    let is_timed = has_offsets && (arguments.lag_seconds || is_overview || arguments.output.is_json());
+    let timing = is_timed.then_some(if arguments.lag_seconds { LAG_TIMEOUT } else { OVERVIEW_LAG_TIMEOUT });
+    let mut surveyed = survey(admin, &Vec::from_iter(groups.iter().cloned()), timing).await;
     for id in groups {
-        let described = admin.describe_group(id).await;
+        let (described, measured) = match surveyed.remove(id) {
+            Some((group, lag)) => (Ok(group.description), Some((group.offsets, lag))),
+            None => (admin.describe_group(id).await, None),
+        };
         let is_unknown = described.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GroupIdNotFound));
         if is_overview
             && is_unknown
@@ -69,12 +75,12 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, groups: &BTreeSet<
         let mut offsets = None;
         let mut lag = GroupLag::default();
         if has_offsets {
-            let committed = admin.list_group_offsets(id).await?;
-            lag = measure(admin, &group, &committed).await?;
+            let committed;
+            (committed, lag) = match measured {
+                Some(measured) => measured,
+                None => measure(admin, &group, timing).await?,
+            };
             warn_of_commits_ahead(id, &lag, context);
-            if arguments.lag_seconds || is_overview || arguments.output.is_json() {
-                lag.add_backlogs(admin, if arguments.lag_seconds { LAG_TIMEOUT } else { OVERVIEW_LAG_TIMEOUT }).await;
-            }
             if is_overview {
                 print_overview(admin, &group, &lag, samples.as_ref(), context).await?;
                 continue;
@@ -137,10 +143,19 @@ fn print_table(arguments: &Arguments, group: &GroupDescription, offsets: Option<
 }
 
 /// The group's topics are those that it has an offset in or is assigned.
-async fn measure(admin: &Admin, group: &GroupDescription, committed: &BTreeMap<TopicPartition, GroupOffset>) -> Result<GroupLag> {
+async fn measure(
+    admin: &Admin,
+    group: &GroupDescription,
+    timing: Option<Duration>,
+) -> Result<(BTreeMap<TopicPartition, GroupOffset>, GroupLag)> {
+    let committed = admin.list_group_offsets(&group.id).await?;
     let offsets = Offsets::from_iter(committed.iter().map(|(partition, it)| (partition.clone(), it.offset)));
     let assigned = group.members.iter().flat_map(|member| &member.assignment).map(|partition| partition.topic().to_owned());
-    Ok(GroupLag::measure(admin, &offsets, assigned.collect()).await?)
+    let mut lag = GroupLag::measure(admin, &offsets, assigned.collect()).await?;
+    if let Some(limit) = timing {
+        lag.add_backlogs(admin, limit).await;
+    }
+    Ok((committed, lag))
 }
 
 fn warn_of_commits_ahead(group: &str, lag: &GroupLag, context: &mut Context) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use milena_admin::lag::{GroupLag, Total};
+use milena_admin::lag::{GroupLag, Total, survey, topics_of};
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, GroupListing};
 use milena_operations::dead_letters::is_progress_group;
@@ -35,9 +35,25 @@ struct Reading {
     known: Total,
 }
 
+impl Reading {
+    fn new(members: usize, lag: &GroupLag, topics: BTreeSet<String>) -> Self {
+        let now_ms = now_ms();
+        Self { members: Some(members), topics, total: lag.total(now_ms), known: known_total(lag, members, now_ms) }
+    }
+}
+
 /// With `topic`, it returns only the groups that read it.
 pub(super) async fn measure(admin: &Admin, groups: Vec<GroupListing>, topic: Option<&str>, context: &mut Context) -> Vec<Row> {
-    let lookups = groups.iter().map(|group| tokio::time::timeout(GROUP_TIMEOUT, read(admin, group, topic)));
+    let plain = groups.iter().filter(|group| !matches!(group.group_type.as_str(), "Share" | "Streams") && super::is_consumer_group(group));
+    let surveyed = survey(admin, &Vec::from_iter(plain.map(|group| group.id.clone())), Some(GROUP_TIMEOUT)).await;
+    let lookup = async |group: &GroupListing| match surveyed.get(&group.id) {
+        Some((group, lag)) => {
+            let topics = topics_of(group).into_iter().filter(|name| topic.is_none_or(|only| only == name)).collect();
+            Ok(Reading::new(group.description.members.len(), &lag.of_topics(&topics), topics))
+        }
+        None => read(admin, group, topic).await,
+    };
+    let lookups = groups.iter().map(|group| tokio::time::timeout(GROUP_TIMEOUT, lookup(group)));
     let results: Vec<_> = futures_util::stream::iter(lookups).buffered(CONCURRENT_GROUPS).collect().await;
     let mut rows = Vec::new();
     for (listing, result) in groups.into_iter().zip(results) {
@@ -81,8 +97,7 @@ async fn read(admin: &Admin, listing: &GroupListing, only: Option<&str>) -> mile
     topics.extend(committed.keys().map(|partition| partition.topic().to_owned()));
     let mut lag = GroupLag::measure(admin, &committed, topics.clone()).await?;
     lag.add_backlogs(admin, TIMING_TIMEOUT).await;
-    let now_ms = now_ms();
-    Ok(Reading { members: Some(members), topics, total: lag.total(now_ms), known: known_total(&lag, members, now_ms) })
+    Ok(Reading::new(members, &lag, topics))
 }
 
 /// The start offsets give the lag in time. The broker counts the records, because it knows which later ones are finished.

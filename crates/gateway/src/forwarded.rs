@@ -73,7 +73,7 @@ mod tests {
     fn request(peer: &str, forwarded: &[&str]) -> Parts {
         let mut parts = milena_http::server::Request::new(()).into_parts().0;
         parts.extensions.insert(SocketAddr::new(peer.parse().unwrap(), 1));
-        forwarded.iter().for_each(|list| drop(parts.headers.append("x-forwarded-for", list.parse().unwrap())));
+        forwarded.iter().for_each(|list| _ = parts.headers.append("x-forwarded-for", list.parse().unwrap()));
         parts.headers.insert("x-forwarded-proto", "HTTPS".parse().unwrap());
         parts
     }

@@ -145,7 +145,16 @@ async fn perform(app: &Arc<App>, operation: Operation, names: Names, request: &P
         let body = app.bodies.read(body, limit).await?;
         let body = if is_gzip { app.bodies.gunzip(body, limit).await? } else { body };
         let query = request.uri.query().unwrap_or_default().to_owned();
-        Ok(Call { names, query, content_type: content_type(request), accepted: accepted(request), body, clients, access, arrived })
+        Ok::<_, Failure>(Call {
+            names,
+            query,
+            content_type: content_type(request),
+            accepted: accepted(request),
+            body,
+            clients,
+            access,
+            arrived,
+        })
     };
     match operation {
         Operation::Root => Ok(serde_json::json!({}).into()),

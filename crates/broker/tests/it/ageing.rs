@@ -29,8 +29,10 @@ const PRODUCERS_A_DAY: i64 = 150;
 const NAMES_A_DAY: i64 = 4;
 /// One for each protocol. They stay joined, and commit only on the first day.
 const QUIET_GROUPS: [&str; 3] = ["classic", "consumer", "app"];
-/// Every retention has its default. The checks are frequent, and the scrub is slow enough to be under way at any time.
-const OPTIONS: [(&str, &str); 12] = [
+/// Every retention has its default, except that offsets expire before so few groups reach their limit. The checks are frequent, and the scrub is
+/// slow enough to be under way at any time.
+const OPTIONS: [(&str, &str); 13] = [
+    ("offsets.retention.minutes", "10080"),
     ("log.initial.task.delay.ms", "0"),
     ("log.retention.check.interval.ms", "100"),
     ("log.segment.delete.delay.ms", "100"),

@@ -4,8 +4,8 @@
 
 use milena_protocol::batch::RawBatch;
 
-use super::Log;
 use super::time_index::timestamp_of;
+use super::{Log, Segment};
 use crate::types::{Offset, Timestamp};
 
 /// A record that is no older than this at its arrival counts as on time.
@@ -23,11 +23,21 @@ pub(crate) fn is_late(time: Timestamp, timestamp: Timestamp) -> bool {
     time.get().saturating_sub(timestamp.get()) > ON_TIME_MS
 }
 
+impl Segment {
+    /// The first late record starts the time after which the segment rolls.
+    fn note_arrival(&mut self, time: Timestamp) {
+        if self.arrived.is_none() {
+            self.created = self.created.max(time);
+        }
+        self.arrived = self.arrived.max(Some(time));
+    }
+}
+
 impl Log {
     /// Notes that the batch which was just placed, and whose newest record has `timestamp`, arrived at `time`.
     pub(super) fn note_arrival(&mut self, time: Timestamp, timestamp: Timestamp) {
         if let Some(active) = self.segments.back_mut().filter(|_| is_late(time, timestamp)) {
-            active.arrived = active.arrived.max(Some(time));
+            active.note_arrival(time);
         }
     }
 
@@ -55,7 +65,7 @@ impl Log {
             let known = stored.iter().skip(from).take_while(|arrival| arrival.segment < end).map(|arrival| arrival.time).max();
             let newest = segment.largest.map_or(segment.created, |largest| largest.timestamp);
             let by_file = Some(segment.created).filter(|written| end > known_to && is_late(*written, newest));
-            segment.arrived = segment.arrived.max(known).max(by_file);
+            known.max(by_file).into_iter().for_each(|time| segment.note_arrival(time));
             end = segment.base;
         }
     }

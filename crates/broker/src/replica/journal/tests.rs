@@ -84,7 +84,9 @@ async fn a_compressed_journal_outlives_the_power() {
         let server = start(&os(), &[]).await;
         let broker = server.broker();
         replays += broker.replicas.log_directories.repairs().iter().filter(|(met, _)| *met == Repair::JournalReplayed).count();
-        assert!(stored_bytes(&broker.replicas, &first(&broker.replicas, "orders")).await == acknowledged, "seed {seed}");
+        let restarted = first(&broker.replicas, "orders");
+        let stored = stored_bytes(&broker.replicas, &restarted).await;
+        assert!(stored == acknowledged, "seed {seed}: {} bytes, up to {}", stored.len(), restarted.high_watermark());
         server.shutdown(Duration::from_secs(10)).await;
     }
     assert!(replays > 0, "no power loss took a record from a segment");

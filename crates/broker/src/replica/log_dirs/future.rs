@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn one_folder_is_left_and_it_is_the_right_one() {
+    fn the_right_folder_stays_and_a_second_copy_becomes_a_stray() {
         let future = format!("/b/{}", future_name("t", PartitionIndex(0), [5; 16]).unwrap());
         let other = TopicId([8; 16]);
         let found =
@@ -291,7 +291,11 @@ mod tests {
         let (left, resumed) = settled(&[("/a/t-0", TOPIC), (&future, TOPIC)]);
         assert_eq!((left.unwrap(), resumed), (vec!["a/t-0".to_owned(), future[1..].to_owned()], found(&future)), "under way");
         let (left, resumed) = settled(&[("/a/t-0", TOPIC), ("/b/t-0", TOPIC)]);
-        assert_eq!((left.unwrap(), &resumed), (vec!["b/t-0".to_owned()], &none), "cut short between the renames");
+        assert_eq!(
+            (left.unwrap(), &resumed),
+            (vec![format!("a/t-0.{}-stray", "07".repeat(16)), "b/t-0".to_owned()], &none),
+            "cut short between the renames"
+        );
         let (left, resumed) = settled(&[("/b/t-0", TOPIC), (&future, TOPIC)]);
         assert_eq!((left.unwrap(), &resumed), (vec!["b/t-0".to_owned()], &none), "nowhere to go");
         let (left, resumed) = settled(&[(&future, TOPIC)]);

@@ -33,7 +33,7 @@ def leave_the_publication(pipeline: Pipeline) -> None:
     capture(pipeline, "listed", "p_.*", {"publish.via.partition.root": "true"})
     capture(pipeline, "everything", "p_logged", {"publication.autocreate.mode": "all_tables"})
     wait_for_rows(pipeline, "listed", "p_calm", 1)
-    wait_for_warnings(pipeline, ["table_not_published.*p_unlogged", 'operations_not_published operations="d"'])
+    wait_for_warnings(pipeline, ["table_not_published.*p_unlogged", 'operations_not_published operations="dt"'])
     database.sql("""
         BEGIN;
         ALTER PUBLICATION listed DROP TABLE p_left, p_back, p_logged; ALTER PUBLICATION listed ADD TABLE p_back;

@@ -257,7 +257,7 @@ def say_what_is_unknown(pipeline: Pipeline) -> None:
     cases[refused][0].update({"late.commit.wait.ms": "1000"})
     for name, (options, _) in cases.items():
         poll(pipeline, name, options)
-    poll(pipeline, "nullable", BY_TIME | {"table.whitelist": "handmade"})
+    poll(pipeline, "nullable", BY_TIME | {"table.whitelist": "handmade", "db.timezone": "UTC"})
     poll(pipeline, "absent", BY_ID | {"table.whitelist": "Known"})
     poll(pipeline, "reset", {"mode": "incrementing", "table.whitelist": "known"})
     for name, (_, reasons) in cases.items():

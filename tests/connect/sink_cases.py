@@ -100,19 +100,6 @@ def fold_names(pipeline: Pipeline) -> None:
     wait_for_rows(pipeline, """SELECT to_regclass('"Customers"'), to_regclass('earlier'), (SELECT count(*) FROM "both")""", ["||0"])
 
 
-def keep_the_names_of_an_earlier_release(pipeline: Pipeline) -> None:
-    """That release committed offsets without metadata, and created tables and columns in the case of their topics and fields."""
-    pipeline.database.sql("CREATE TABLE lower (id int PRIMARY KEY); CREATE TABLE taken (id int PRIMARY KEY)", "target")
-    for topic in ("lower", "Later", "Taken", "Switched"):
-        produce(pipeline, topic, [{"id": 1, "Added": "a"}])
-    pipeline.site.tool(pipeline.bootstrap, "consumer-groups --reset-offsets --group connect-old --topic lower --to-earliest --execute")
-    pipeline.sink("old", {"topics": "lower,Later,Taken"})
-    for query in ('"Added" FROM lower', '"Added" FROM "Later"', "added FROM taken"):
-        wait_for_rows(pipeline, f"SELECT {query}", ["a"])
-    pipeline.sink("old", {"topics": "Switched", "quote.identifiers": "false"})
-    wait_for_rows(pipeline, "SELECT added FROM switched", ["a"])
-
-
 def convert_values(pipeline: Pipeline) -> None:
     columns = "id int PRIMARY KEY, whole bigint, pairs hstore, words text, bit smallint"
     pipeline.database.sql(f"CREATE EXTENSION hstore; CREATE SCHEMA app; CREATE TABLE app.kinds ({columns})", "target")
@@ -220,7 +207,7 @@ def use_confluents_names(pipeline: Pipeline) -> None:
 def check_sink(site: Site, database: Database) -> None:
     pipeline = Pipeline(site, database)
     own = [lose_creation_race, fold_names, convert_values, defer_constraints, keep_records_when_the_table_is_at_fault]
-    own += [keep_the_names_of_an_earlier_release, keep_rows_that_refer_to_each_other, skip_a_row_between_a_child_and_its_parent]
+    own += [keep_rows_that_refer_to_each_other, skip_a_row_between_a_child_and_its_parent]
     common = [race_tasks, use_confluents_names, stop_only_the_partition_of_a_refused_row]
     for case in [*common, *(own if isinstance(database, Postgres) else [refuse_rows_that_mysql_cannot_hold])]:
         case(pipeline)

@@ -1,6 +1,7 @@
 //! Passes one poll's records to the sink. A bad record stops only its partition, at that record.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use milena_client::{ConsumerRecord, SeekTo};
 use tokio::time::Instant;
@@ -9,6 +10,9 @@ use super::SinkTask;
 use crate::runtime::halts::with_remedy;
 use crate::runtime::pipeline::{Rejection, Retries};
 use crate::{Error, ErrorKind, Feedback, FlushReason, Result, SinkRecord, TopicPartition};
+
+/// A converter blocks the thread while it calls a schema registry, and the consumer's heartbeats need that thread too.
+const MAX_BLOCKING: Duration = Duration::from_millis(100);
 
 /// For each partition whose records were not all taken, the offset of the first other one, and its error if it has one.
 type Remainders = BTreeMap<TopicPartition, (i64, Option<Error>)>;
@@ -78,7 +82,12 @@ impl SinkTask<'_> {
     /// Returns the originals up to the first failure in each partition, and those of them that go to the sink.
     async fn deserialize<'r>(&mut self, polled: &'r [ConsumerRecord]) -> (Vec<&'r ConsumerRecord>, Vec<SinkRecord>, Remainders) {
         let (mut taken, mut records, mut failed) = (Vec::with_capacity(polled.len()), Vec::with_capacity(polled.len()), Remainders::new());
+        let mut yielded_at = Instant::now();
         for original in polled {
+            if yielded_at.elapsed() > MAX_BLOCKING {
+                tokio::task::yield_now().await;
+                yielded_at = Instant::now();
+            }
             let (partition, offset) = (original.topic_partition(), original.offset());
             if failed.contains_key(partition) {
                 continue;

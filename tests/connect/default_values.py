@@ -66,6 +66,30 @@ def apply_events_by_their_operation(pipeline: Pipeline) -> None:
     remove(pipeline, "shop", "copy", "history")
 
 
+def fill_new_columns_or_stop(pipeline: Pipeline) -> None:
+    """Capture states the earlier rows' value only for a column that is added while it runs."""
+    database, query = pipeline.database, "SELECT * FROM plans ORDER BY 1"
+    database.sql("CREATE TABLE plans (id int PRIMARY KEY, seats int DEFAULT 1); INSERT INTO plans VALUES (1, 1)")
+    capture(pipeline, "grown", "plans", {})
+    wait_for_records(pipeline, topic(pipeline, "grown", "plans"), 1)
+    assert "milena.earlier.rows" not in str(pipeline.records(topic(pipeline, "grown", "plans")))
+    sink(pipeline, "plans", topic(pipeline, "grown", "plans"), {})
+    pipeline.wait_for_copy(query)
+    database.sql("ALTER TABLE plans ADD tier varchar(9) DEFAULT 'free', ADD note text; INSERT INTO plans VALUES (2, 2, NULL, 'n')")
+    pipeline.wait_for_copy(query)
+    assert not trace(pipeline, "grown") + trace(pipeline, "plans")
+
+    pipeline.rest.call("PUT", "/connectors/grown/stop")
+    pipeline.rest.wait_for_states("grown", "STOPPED")
+    added = "ALTER TABLE plans ADD days int DEFAULT 30"
+    database.sql(f"{added}; INSERT INTO plans (id) VALUES (3)")
+    pipeline.rest.call("PUT", "/connectors/grown/resume")
+    pipeline.wait_for_failure("plans", "add the column yourself")
+    database.sql(added, "target")
+    pipeline.wait_for_copy(query)
+    remove(pipeline, "grown", "plans")
+
+
 def report_truncations_that_have_no_order(pipeline: Pipeline) -> None:
     database, tables = pipeline.database, {"wide": "--partitions 2", "compact": "--config cleanup.policy=compact"}
     for table, flags in tables.items():
@@ -220,6 +244,7 @@ def defaults(site: Site, database: Database) -> None:
         database.sql(f"GRANT RELOAD ON *.* TO {USER}@'127.0.0.1'")
     for case in (
         apply_events_by_their_operation,
+        fill_new_columns_or_stop,
         report_truncations_that_have_no_order,
         hide_columns_or_fail,
         begin_repairs_in_place,

@@ -39,7 +39,7 @@ def publish_only_the_tables_that_allow_it(pipeline: Pipeline) -> None:
     until("a clean status", lambda: "trace" not in pipeline.rest.jobs("in")[1])
 
 
-def name_a_column_behind_avro_and_unwrap(pipeline: Pipeline) -> None:
+def fill_a_column_behind_avro_and_unwrap(pipeline: Pipeline) -> None:
     database, listen, table = pipeline.database, f"127.0.0.1:{broker.free_port()}", "plans"
     registry = pipeline.site.start([str(pipeline.site.milena), "registry", "--bootstrap-server", pipeline.bootstrap, "--listen", listen])
     avro = {f"{part}.converter": "AvroConverter" for part in ("key", "value")}
@@ -53,7 +53,7 @@ def name_a_column_behind_avro_and_unwrap(pipeline: Pipeline) -> None:
     pipeline.put(table, sink | avro | {"insert.mode": "upsert", "pk.mode": "record_key", "auto.create": "true", "auto.evolve": "true"})
     pipeline.wait_for_copy(f"SELECT * FROM {table}")
     database.sql(f"ALTER TABLE {table} ADD plan text DEFAULT 'free'; INSERT INTO {table} VALUES (2)")
-    pipeline.wait_for_failure(table, "adding plan to inexact.fields")
+    pipeline.wait_for_copy(f"SELECT * FROM {table} ORDER BY id")
     stop(registry)
 
 
@@ -79,7 +79,7 @@ def postgres_unrepaired_copies(site: Site) -> None:
     pipeline.wait_for_copy("SELECT id FROM staff.users")
     publish_only_the_tables_that_allow_it(pipeline)
     pipeline.rest.call("DELETE", "/connectors/copy")
-    name_a_column_behind_avro_and_unwrap(pipeline)
+    fill_a_column_behind_avro_and_unwrap(pipeline)
     stop(pipeline.worker)
 
 

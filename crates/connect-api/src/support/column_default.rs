@@ -1,6 +1,6 @@
 //! The value that the rows from before a column have in it. A database logs no change for those rows.
 //!
-//! A field's default is only the column's current one. Capture with `faithful.copy` therefore states the value in the parameter
+//! A field's default is only the column's current one. Capture therefore states the value in the parameter
 //! `milena.earlier.rows` of the row's schema. That is a JSON object by field: `["int32", 5]` is a value with the name of its type, and `[]`
 //! says that the value is unknown. The fields' own schemas cannot have it, because Avro defines a named struct only once.
 

@@ -445,7 +445,8 @@ async fn read<D: Database>(
         offset.agenda = abandoned.agenda;
     }
     let mut output = Output::new(settings.clone(), batches, offset);
-    output.known_tables = columns.into_keys().collect();
+    output.known_tables = columns.keys().cloned().collect();
+    columns.into_iter().for_each(|(table, columns)| settings.note_columns(&table, columns));
     if begins_repairs {
         output.require_destinations().await?;
     }

@@ -8,6 +8,7 @@ use milena_connect_api::{Bytes, Config, Error, Json, Problem, Result, Type, Valu
 use milena_support::lock;
 use regex::{Regex, RegexBuilder};
 
+use super::TableColumns;
 use super::copies::Copies;
 use super::hidden::Hidden;
 use super::mapping::Modes;
@@ -34,6 +35,8 @@ pub(crate) struct Settings {
     pub(crate) prefix: String,
     /// With repairs.
     topics: Option<Mutex<Topics>>,
+    /// The columns that each table had when the task first saw it.
+    first_columns: Mutex<TableColumns>,
     /// The only source partition.
     pub(super) partition: Json,
     pub(super) tombstones: bool,
@@ -137,6 +140,7 @@ impl Settings {
             definitions: Definitions::default(),
             repairs,
             topics: repairs.then(Mutex::default),
+            first_columns: Mutex::default(),
             format,
             exactly_once,
             partition: json!({ "server": prefix }),
@@ -223,6 +227,18 @@ impl Settings {
 
     pub(crate) fn binary_value(&self, bytes: Bytes) -> Value {
         self.binary_text.into_iter().fold(bytes.into(), |value, text| text.apply(value))
+    }
+
+    pub(super) fn note_columns(&self, table: &TableName, columns: Vec<String>) {
+        if !columns.is_empty() {
+            lock(&self.first_columns).entry(table.clone()).or_insert(columns);
+        }
+    }
+
+    /// Whether records state what the earlier rows have in `column`. Without repairs, they do so only for a column that is added while
+    /// the task runs, so that the other schemas stay Debezium's.
+    pub(crate) fn states_earlier_rows(&self, table: &TableName, column: &str) -> bool {
+        self.repairs || lock(&self.first_columns).get(table).is_some_and(|first| first.iter().all(|name| name != column))
     }
 
     /// Whether `message.key.columns` has an entry for `table`, with or without columns.

@@ -156,10 +156,12 @@ impl Table {
             |part| settings.schema_names.schema(&format!("{topic}.{part}")),
         );
         let source = SourceBlock::new::<P>(settings).schema;
-        // Without the option, the schemas are exactly Debezium's.
-        let earlier = |field: &Field| {
-            let index = (0..columns.len()).find(|index| settings.repairs && field_name(*index) == field.name)?;
-            Some(rewrites[index].earlier(columns[index].earlier.clone()?))
+        settings.note_columns(&name, columns.iter().map(|column| column.name.clone()).collect());
+        let earlier = |row: &Schema, field: &Field| {
+            let index = (0..columns.len()).find(|index| field_name(*index) == field.name)?;
+            let value = rewrites[index].earlier(columns[index].earlier.clone()?);
+            let is_needed = settings.repairs || value != EarlierValue::of(row, &field.name, false);
+            (is_needed && settings.states_earlier_rows(&name, &columns[index].name)).then_some(value)
         };
         let is_defined = settings.repairs && !settings.is_signal_table(&name);
         let excluded = Vec::from_iter((0..columns.len()).filter(|index| is_defined && !columns[*index].in_value).map(field_name));
@@ -172,7 +174,8 @@ impl Table {
                     settings.hidden.mask(&name, &column.name).map_or(schema.clone(), |mask| mask.annotate(schema, &column.mapping)),
                 )
             });
-            let mut row = EarlierValue::state_in(Schema::structure(fields), earlier);
+            let plain = Schema::structure(fields);
+            let mut row = EarlierValue::state_in(plain.clone(), |field| earlier(&plain, field));
             if is_defined {
                 row = TableDefinition::state_in(row, key.iter().copied().map(field_name).collect());
             }

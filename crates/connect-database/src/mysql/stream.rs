@@ -261,7 +261,7 @@ impl Reader<'_> {
                     let table = self.truncated(name).await?;
                     self.output.source_truncation(&table, self.origin(name, at, 0)).await?;
                 }
-                if is_captured && self.server.settings.repairs {
+                if is_captured {
                     self.report_changed_defaults(name, &sql).await?;
                 }
                 if is_captured && self.server.settings.config.flag("include.schema.changes") {
@@ -322,10 +322,12 @@ impl Reader<'_> {
                 definition.complete(self.server, &mut current);
                 column.name == definition.name && current.default != column.default
             };
-            if self.server.settings.captures_column(name, &definition.name) && !sent.any(has_earlier_default) {
+            let settings = &self.server.settings;
+            let is_stated = settings.captures_column(name, &definition.name) && settings.states_earlier_rows(name, &definition.name);
+            if is_stated && !sent.any(has_earlier_default) {
                 let consequence = "if the column is new, copies do not get the value of its earlier rows";
                 let reason = format!("the default of the column {} has changed; {consequence}", definition.name);
-                self.server.settings.copies().report(name, &reason, Remedy::Refill);
+                settings.copies().report(name, &reason, Remedy::Refill);
             }
         }
         Ok(())

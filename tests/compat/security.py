@@ -52,7 +52,8 @@ class IdentityProvider(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         audience = self.rfile.read(int(self.headers["Content-Length"])).decode().rpartition("scope=")[2]
         now = int(time.time())
-        parts = [{"alg": "RS256", "kid": "1"}, {"sub": "oauth-user", "aud": audience, "scope": "all", "iat": now, "exp": now + 3600}]
+        claims = {"sub": "oauth-user", "iss": "idp", "aud": audience, "scope": "all", "iat": now, "exp": now + 3600}
+        parts = [{"alg": "RS256", "kid": "1"}, claims]
         signed = ".".join(base64url(json.dumps(part).encode()) for part in parts)
         signature = subprocess.check_output(["openssl", "dgst", "-sha256", "-sign", *KEY], input=signed.encode())
         self.respond({"access_token": f"{signed}.{base64url(signature)}", "expires_in": 3600})
@@ -75,6 +76,7 @@ def broker_options(ports: dict[str, int], provider: str) -> str:
         "listener.name.sasl.plain.sasl.jaas.config": 'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="secret";',
         "listener.name.sasl.sasl.oauthbearer.jwks.endpoint.url": provider,
         "listener.name.sasl.sasl.oauthbearer.expected.audience": "kafka",
+        "listener.name.sasl.sasl.oauthbearer.expected.issuer": "idp",
         "connections.max.reauth.ms": 3000,
         "delegation.token.secret.key": "secret",
     }

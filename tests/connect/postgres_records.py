@@ -49,7 +49,9 @@ def describe(topic: str, record: debezium.Consumed) -> str:
     headers = re.sub(r",__milena.unlogged:\[.*?]", "", headers)
     entry = {"topic": topic, "headers": headers, "key": re.sub(r'"\d+:\d+"', '"TRANSACTION"', record.key)}
     if value := json.loads(record.value):
-        schema = hashlib.sha256(record.value[: record.value.index(',"payload":')].encode()).hexdigest()[:16]
+        # Debezium does not state what the earlier rows have in a new column.
+        text = re.sub(r',"parameters":\{"milena.earlier.rows":"(\\.|[^"\\])*"}', "", record.value[: record.value.index(',"payload":')])
+        schema = hashlib.sha256(text.encode()).hexdigest()[:16]
         entry |= {"fields": value["schema"]["fields"][0].get("fields"), "schema": schema, "value": stable(value["payload"])}
     return json.dumps(entry, ensure_ascii=False, separators=(",", ":"))
 

@@ -106,8 +106,8 @@ def behind(call: Callable[..., tuple[int, str]], registry: str, proxy: str, name
         instance = json.loads(body)["base_uri"]
         nodes.add(instance.split("/")[3])
         assert call(f"{instance}/subscription", "--json", '{"topics":["orders"]}')[0] == 204
+        assert call(f"{instance}/records?timeout=30000", source=DENIED)[0] == 403
         assert json.loads(call(f"{instance}/records?timeout=30000")[1])[0]["value"] == 1
-        assert call(f"{instance}/records", source=DENIED)[0] == 403
     assert len(nodes) > 1, nodes
     claim = ("--header", f"X-Forwarded-For: {ALLOWED}")
     assert call(f"{proxy}/webhooks/orders", "--json", "1", *claim, source=DENIED)[0] == 403

@@ -36,7 +36,7 @@ def users(site: Site) -> None:
     assert instance.values() == [1]
     Instance(writer, instance.path).fetch().expect(404, 40403)
     Instance(writer, instance.path).call("DELETE").expect(404, 40403)
-    writer.instance("g", "one", "orders").fetch().expect(403, 40301)
+    writer.instance("g", "one").call("POST", "/subscription", {"topics": ["orders"]}).expect(403, 40301)
     instance.call("DELETE").expect(204)
 
     # The broker closes the connections of a token when the token expires, so the instance needs the new one.

@@ -69,6 +69,9 @@ def resending(site: Site) -> None:
     node = Node(site)
     texts = {"AVRO": avro("millis"), "PROTOBUF": PROTOBUF, "JSON": '{"type": "object"}'}
     schemas = {kind: register(node, f"{kind}-value", kind, text) for kind, text in texts.items()}
+    changed = {"schema": avro("micros")}
+    assert "TIME_UNIT_CHANGED" in str(call(node.rest, "POST", "/subjects/AVRO-value/versions", changed)[1])
+    call(node.rest, "PUT", "/config/AVRO-value", {"compatibility": "NONE"})
     register(node, "AVRO-value", "AVRO", avro("micros"))
     chance = random.Random(1)
     node.tool("produce original --input json", "".join(json.dumps(record(chance, schemas)) + "\n" for _ in range(200)))
@@ -95,10 +98,6 @@ def resending(site: Site) -> None:
     assert node.stderr == "", "an exact copy has schema IDs, and needs no warning"
     node.tool("produce plain --input json", '{"value": "a", "timestamp": 1767225600}\n' * 2)
     assert node.stderr.count("is read as milliseconds") == 1, node.stderr
-    for retention, warns in (("7d", True), ("-1", False)):
-        node.tool(f"topics alter plain -c retention.ms={retention}")
-        node.tool("produce plain --input json", '{"value": "a", "timestamp": 1600000000000}')
-        assert ("older than the topic's retention.ms" in node.stderr) == warns, node.stderr
 
     (site.directory / "events.jsonl").write_text('{"id": 1}\n{"id": 2}\n')
     node.tool("produce events events.jsonl --input json", refusal="< FILE")

@@ -78,10 +78,10 @@ def foreign_passwords(cluster: TeamCluster) -> None:
     cluster.apply('prune = ["User:shop-"]\n' + cluster.user("shop-app"))
     cluster.environment["CHOSEN"] = "chosen-by-ads"
     ads = 'prune = ["User:ads-"]\n[users.shop-app]\npassword.env = "CHOSEN"\n'
-    preview = cluster.apply(ads, "--dry-run", 0, "write password User:shop-app (replaces the current one)")
-    assert "warning: access.toml:2: User:shop-app is outside the prefixes" in preview, preview
+    preview = cluster.apply("strict = false\n" + ads, "--dry-run", 0, "write password User:shop-app (replaces the current one)")
+    assert "warning: access.toml:3: User:shop-app is outside the prefixes" in preview, preview
     for flags in ("--dry-run", "--yes"):
-        cluster.apply("strict = true\n" + ads, flags, 1, "access.toml:3: User:shop-app is outside the prefixes")
+        cluster.apply(ads, flags, 1, "access.toml:2: User:shop-app is outside the prefixes")
     assert cluster.logs_in("shop-app")
 
 

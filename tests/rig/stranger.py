@@ -3,10 +3,11 @@ import contextlib
 import socket
 import ssl
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 PATHS = ("/metrics", "/ready", "/health", "/subjects", "/schemas", "/topics", "/v3/clusters", "/api/topics", "/connectors")
 METADATA = struct.pack(">hhihi", 3, 1, 7, -1, -1)
-CREATE_TOPIC = struct.pack(">hhihih8sihiii", 19, 0, 7, -1, 1, 8, b"stranger", 1, 1, 0, 0, 5000)
+CREATE_TOPIC = struct.pack(">hhihih8sihiii?", 19, 2, 7, -1, 1, 8, b"stranger", 1, 1, 0, 0, 5000, False)
 CREATED = b"stranger\0\0"
 
 
@@ -28,10 +29,8 @@ def leaks(host: str, port: int, name: str) -> list[str]:
     requests = {"Metadata": METADATA, "CreateTopics": CREATE_TOPIC}
     requests = {title: struct.pack(">i", len(body)) + body for title, body in requests.items()}
     requests |= {path: f"GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n\r\n".encode() for path in PATHS}
-    found = []
-    for has_tls in (False, True):
-        for title, request in requests.items():
-            response = exchange(host, port, has_tls, request)
-            if name.encode() in response or CREATED in response:
-                found.append(f"{title} on {host}:{port}{' with TLS' if has_tls else ''}")
-    return found
+    attempts = [(title, has_tls) for has_tls in (False, True) for title in requests]
+    with ThreadPoolExecutor(len(attempts)) as pool:
+        responses = list(pool.map(lambda attempt: exchange(host, port, attempt[1], requests[attempt[0]]), attempts))
+    leaked = (attempt for attempt, response in zip(attempts, responses, strict=True) if name.encode() in response or CREATED in response)
+    return [f"{title} on {host}:{port}{' with TLS' if has_tls else ''}" for title, has_tls in leaked]

@@ -339,9 +339,8 @@ async fn serve(config: BrokerConfig, logging: Reload, extras: Extras<'_>) -> any
     during_start.abort();
     let server: Server = started?;
     server.broker().loggers.connect(logging);
-    let drain_registry = registry.as_ref().map(registry::Pending::drain);
-    let registry = registry.and_then(|registry| start_registry(registry, &config, &server));
-    let drain_registry = drain_registry.filter(|_| registry.is_some());
+    let started = registry.and_then(|registry| Some((registry.drain(), start_registry(registry, &config, &server)?)));
+    let (drain_registry, registry) = started.unzip();
     let console = console.and_then(|console| start_console(console, &config, &server));
     let http_proxy = http_proxy.and_then(|proxy| start_http_proxy(proxy, &config, &server));
     if disposable.is_enabled() {

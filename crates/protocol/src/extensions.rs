@@ -138,9 +138,10 @@ const TOPIC_REQUESTS: &[Request] = &[
     request("seek", "Withholds partitions from a group's members, and replaces their offsets", "Read on the group and on each topic"),
     request(
         "describe_topic_access",
-        "Says what the caller could do with up to 1,000 topics from a given address, for the registry",
+        "Says what the caller could do with up to 1,000 topics from a given address, for the registry and the HTTP proxy",
         "None",
     ),
+    request("describe_group_access", "Says the same for groups", "None"),
 ];
 
 const STORAGE_REQUESTS: &[Request] = &[

@@ -21,6 +21,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 use std::task::{self, Poll, Waker};
 use std::time::Duration;
 
@@ -47,14 +48,8 @@ pub(crate) const PIPELINED_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves a request that is not pipelined.
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let group = GroupId::from(&*request.group_id);
-    let shard = (request.generation_id_or_member_epoch >= 0).then(|| context.broker.coordinator.shard(context.node, group.as_str()).ok());
-    let first_in = shard.flatten().filter(|shard| shard.awaits_first_commit(&group));
     let mut commit = Commit::decide(context, request);
     std::future::poll_fn(|task| commit.poll(task)).await;
-    if let Some(shard) = first_in {
-        Box::pin(shard.store_empty_starts(context.replicas, &group, |_, _| true)).await;
-    }
     commit.into_response(context)
 }
 
@@ -105,6 +100,27 @@ struct Commit {
     moved: Option<PendingMove>,
     member: StaticMember,
     outcome: Outcome,
+    follow_up: Option<FollowUp>,
+}
+
+/// What a group's first commit waits for after its outcome. The lock only makes it `Sync`.
+struct FollowUp(Mutex<Pin<Box<dyn Future<Output = ()> + Send>>>);
+
+impl std::fmt::Debug for FollowUp {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("FollowUp")
+    }
+}
+
+impl FollowUp {
+    fn of(context: &Context<'_>, request: &OffsetCommitRequest) -> Option<Self> {
+        let shard = context.broker.coordinator.shard(context.node, &request.group_id).ok()?;
+        let group = GroupId::from(&*request.group_id);
+        (request.generation_id_or_member_epoch >= 0 && shard.awaits_first_commit(&group)).then(|| {
+            let replicas = Arc::clone(&context.broker.replicas);
+            Self(Mutex::new(Box::pin(async move { shard.store_empty_starts(&replicas, &group, |_, _| true).await })))
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -124,13 +140,14 @@ impl Commit {
         let member = StaticMember::of(&request.group_id, request.group_instance_id.as_deref());
         let is_move = request.generation_id_or_member_epoch < 0 && !asked.partitions.is_empty();
         let moved = is_move.then(|| PendingMove::of(context, &request.group_id, &asked.partitions)).flatten();
+        let follow_up = FollowUp::of(context, &request).filter(|_| !asked.partitions.is_empty());
         let outcome = if asked.partitions.is_empty() {
             Outcome::Empty
         } else {
             pass_to_group(context, &request, asked.partitions).map_or_else(|refusal| Outcome::Known(Err(refusal)), Outcome::Waiting)
         };
         let outside_of = (request.generation_id_or_member_epoch < 0).then_some(request.group_id);
-        Self { topics, places: asked.places, outside_of, moved, member, outcome }
+        Self { topics, places: asked.places, outside_of, moved, member, outcome, follow_up }
     }
 
     fn poll(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
@@ -138,11 +155,15 @@ impl Commit {
             let answer = task::ready!(Pin::new(decided).poll(task));
             self.outcome = Outcome::Known(answer.map_err(Refusal::from));
         }
+        if let Some(FollowUp(work)) = &self.follow_up {
+            task::ready!(milena_support::lock(work).as_mut().poll(task));
+            self.follow_up = None;
+        }
         Poll::Ready(())
     }
 
     fn into_response(self, context: &Context<'_>) -> OffsetCommitResponse {
-        let Self { mut topics, places, outside_of, moved, member, outcome } = self;
+        let Self { mut topics, places, outside_of, moved, member, outcome, follow_up: _ } = self;
         let results = match outcome {
             Outcome::Empty => Ok(Vec::new()),
             Outcome::Waiting(_) => unreachable!("a commit is answered only once its outcome is known"),

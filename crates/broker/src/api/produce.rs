@@ -318,8 +318,7 @@ pub(crate) fn begin(
     let is_id_denied = transactional_id.is_some_and(|id| !caller.allows_transactional_id(broker, request.peer, id));
     let delay = caller.meters().charge(&broker.node, QuotaKind::Produce, request.frame.len());
     pending.throttle_time_ms = caller.meters().throttle(broker, delay);
-    let version = request.reply.version;
-    let Request { now, frame, at, by, admin, number, peer, verified, refusals, .. } = request;
+    let Request { reply: ReplyHead { version, .. }, now, frame, at, by, admin, number, peer, verified, refusals, .. } = request;
     scratch.validation.begin(frame.len());
     let PendingProduce { topics, items, names, acks, transactional, .. } = &mut *pending;
     let hosted = broker.replicas.partitions.hosted();

@@ -281,7 +281,7 @@ fn a_topic_created_on_first_use_has_the_defaults_of_the_broker_that_was_asked() 
     simulate(12, async {
         let defaults = [("num.partitions", "5"), ("default.replication.factor", "2")];
         let cluster = TestCluster::builder().controllers(1).brokers(2).node_options(2, &defaults).start().await;
-        for (id, name, expected) in [(2, "by-the-broker", (5, 2)), (3, "by-the-controller", (1, 1))] {
+        for (id, name, expected) in [(2, "by-the-broker", (5, 2)), (3, "by-the-controller", (1, 2))] {
             let topics = Some(vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]);
             let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
             let mut client = cluster.client(id).await;

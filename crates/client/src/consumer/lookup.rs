@@ -124,7 +124,9 @@ impl Shared {
             timeout_ms: wire_millis(self.config.client.request_timeout),
             ..Default::default()
         };
-        let response = self.cluster.attempt(&self.cluster.route(Target::Node(leader)), |_| Ok(request)).await;
+        // A broker that has only version 1 has no transactions either.
+        let build = |version| Ok(if version < 2 { ListOffsetsRequest { isolation_level: 0, ..request } } else { request });
+        let response = self.cluster.attempt(&self.cluster.route(Target::Node(leader)), build).await;
         let found = response.map(|response| {
             response.topics.into_iter().flat_map(|topic| {
                 topic.partitions.into_iter().map(move |entry| {

@@ -33,6 +33,7 @@ async fn start() -> TestBroker {
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("listener.name.client.sasl.oauthbearer.jwks.endpoint.url", "file:/keys.json"),
         ("listener.name.client.sasl.oauthbearer.expected.audience", "kafka"),
+        ("listener.name.client.sasl.oauthbearer.expected.issuer", "idp"),
     ];
     TestBroker::start_with(os, &options).await
 }
@@ -40,7 +41,7 @@ async fn start() -> TestBroker {
 /// A signed token that expires at the first whole second after `lifetime`.
 fn issue(lifetime: Duration) -> OAuthToken {
     let expiry = (UNIX_EPOCH.elapsed().unwrap() + lifetime).as_secs() + 1;
-    let claims = format!(r#"{{"sub": "ann", "aud": "kafka", "iat": 0, "exp": {expiry}}}"#);
+    let claims = format!(r#"{{"sub": "ann", "aud": "kafka", "iss": "idp", "iat": 0, "exp": {expiry}}}"#);
     let signed = [r#"{"alg": "EdDSA", "kid": "1"}"#, &claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
     let signature = URL_SAFE_NO_PAD.encode(KEY.sign(signed.as_bytes()).unwrap());
     OAuthToken::new(format!("{signed}.{signature}"), UNIX_EPOCH + Duration::from_secs(expiry))

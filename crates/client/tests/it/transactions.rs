@@ -104,7 +104,8 @@ async fn only_committed_records_and_offsets_are_visible(setup: Setup) {
     }
     setup.commit(&producer, 5).await;
     setup.assert_committed(&[1, 3, 5]).await;
-    assert_eq!(take(&mut setup.topic.reader(bootstrap(), &[]), 10).await.len(), 10, "read_uncommitted sees aborted records");
+    let mut reader = setup.topic.reader(bootstrap(), &[("isolation.level", "read_uncommitted")]);
+    assert_eq!(take(&mut reader, 10).await.len(), 10, "read_uncommitted sees aborted records");
 
     let explicit = [ApiKey::AddPartitionsToTxn, ApiKey::AddOffsetsToTxn].map(|key| !setup.proxy.seen(key).is_empty());
     let versions = [ApiKey::Produce, ApiKey::TxnOffsetCommit, ApiKey::EndTxn].map(|key| setup.proxy.seen(key)[0].version);

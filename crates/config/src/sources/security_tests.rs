@@ -189,7 +189,7 @@ fn store_variables_name_files_in_the_secrets_directory() {
 #[test]
 fn the_default_trust_store_serves_listeners_without_their_own() {
     let file = "listeners=PLAINTEXT://:1,SSL://:2 ssl.client.auth=required listener.name.own.ssl.truststore.location=/own";
-    assert!(load(file, "").unwrap().1.contains("listener SSL authenticates clients by certificate but has no trust store"));
+    assert!(load(file, "").unwrap_err().contains("listener SSL authenticates clients by certificate but has no trust store"));
     let (merged, notices) = load(file, "JAVA_TOOL_OPTIONS=-Djavax.net.ssl.trustStore=/company").unwrap();
     assert_eq!(["SSL", "OWN"].map(|listener| option(&merged.loaded.config, listener, "ssl.truststore.location")), ["/company", "/own"]);
     assert_eq!((notices.contains("no trust store"), merged.loaded.warnings), (false, vec![]));
@@ -277,7 +277,7 @@ fn a_secured_metrics_listener_gets_stores_and_checks_but_no_kafka_users() {
     let bitnami = config(IMAGE, &format!("{protocol}=SASL_SSL KAFKA_CLIENT_PASSWORDS=a"));
     let found = ["ssl.keystore.location", "plain.sasl.jaas.config"].map(|name| option(&bitnami, "metrics", name));
     assert_eq!(found, ["/bitnami/kafka/config/certs/kafka.keystore.jks", "unset"]);
-    let (_, notices) = load(IMAGE, &format!("{protocol}=SSL KAFKA_SSL_CLIENT_AUTH=required")).unwrap();
-    assert!(notices.contains("listener metrics authenticates clients by certificate"), "{notices}");
+    let error = load(IMAGE, &format!("{protocol}=SSL KAFKA_SSL_CLIENT_AUTH=required")).unwrap_err();
+    assert!(error.contains("listener metrics authenticates clients by certificate"), "{error}");
     assert!(load(IMAGE, &format!("{protocol}_FILE=missing")).unwrap_err().contains("cannot read missing"));
 }

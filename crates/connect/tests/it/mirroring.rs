@@ -105,7 +105,7 @@ async fn acls_are_copied_without_permission_to_write() {
         Acl::allow("User:other", AclOperation::Read, topic("excluded")),
     ];
     a.admin().try_create_acls(&acls).await.unwrap().into_values().for_each(Result::unwrap);
-    let _mirror = mirror(&a, &b, "topics=t emit.heartbeats.enabled=false").await;
+    let _mirror = mirror(&a, &b, "topics=t emit.heartbeats.enabled=false sync.topic.acls.enabled=true").await;
     let expected = [Acl::deny("User:banned", AclOperation::All, topic("A.t")), Acl::allow("User:owner", AclOperation::Read, topic("A.t"))];
     let copied = async || b.admin().describe_acls(&AclFilter::any()).await.unwrap();
     eventually(copied, |acls| acls.len() == expected.len() && expected.iter().all(|acl| acls.contains(acl))).await;

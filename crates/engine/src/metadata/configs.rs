@@ -440,8 +440,7 @@ mod tests {
             assert_eq!(found.map_err(|error| bad(&error)), Err(refused.to_owned()), "{resource}");
         }
         assert_eq!(alter(&mut orders(), topic(), vec![delete("nosuch")]), Ok(0), "to take away what is not there is no fault");
-        // Beside min.insync.replicas, which is set for all brokers from the first start on.
-        let many = (0..MAX_SETTINGS).map(|number| set(&format!("of.a.plugin.{number}"), "1")).collect();
+        let many = (0..=MAX_SETTINGS).map(|number| set(&format!("of.a.plugin.{number}"), "1")).collect();
         assert_eq!(alter(&mut orders(), ConfigResource::cluster(), many), Err(AlterConfigsError::TooMany { count: MAX_SETTINGS + 1 }));
     }
 

@@ -318,7 +318,8 @@ fn brokers_and_feature_levels_must_match() {
     let supporting = |highest_group| {
         let highest = |feature: &SupportedFeature| if feature.name == "group.version" { highest_group } else { feature.highest };
         let feature = |feature: &SupportedFeature| BrokerFeature { name: feature.name.to_owned(), lowest: 0, highest: highest(feature) };
-        RegisterBroker { features: SUPPORTED_FEATURES.iter().map(feature).collect(), ..start(5, 1) }
+        let own = super::gates::advertised_features().into_iter().filter(|feature| feature.name.starts_with("milena."));
+        RegisterBroker { features: SUPPORTED_FEATURES.iter().map(feature).chain(own).collect(), ..start(5, 1) }
     };
     let group_version = |level, direction| {
         let updates = vec![FeatureUpdate { name: "group.version".to_owned(), level, direction }];

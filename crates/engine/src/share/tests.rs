@@ -195,7 +195,8 @@ fn a_limit_of_two_returns_a_released_batch_whole_outside_a_work_queue() {
 
 #[test]
 fn a_last_attempt_is_alone_on_its_member_and_is_not_starved() {
-    let mut world = World::new(&[("share.delivery.count.limit", "2"), WORK_QUEUE]);
+    let mut world =
+        World::new(&[("share.delivery.count.limit", "2"), WORK_QUEUE, ("share.delay.enable", "false"), ("share.retry.backoff.ms", "0")]);
     world.produce(plain(2));
     world.produce(plain(3));
     assert_eq!(world.fetch("a", 3).len(), 3);
@@ -474,6 +475,7 @@ fn a_work_queue_gives_up_a_job_only_with_a_dead_letter_topic_or_a_stated_limit()
         while deliveries < 50 && !world.fetch("a", 1).is_empty() {
             deliveries += 1;
             world.acknowledge("a", (0, 0), Verdict::Release).unwrap();
+            world.write();
             assert!(options.is_empty() || world.fetch("a", 1).is_empty(), "it backs off");
             world.pass(300_000);
         }

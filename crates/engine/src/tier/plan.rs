@@ -35,9 +35,11 @@ fn with_ends(log: &Log) -> impl Iterator<Item = (&Segment, Offset)> {
     log.segments().iter().zip(log.segments().iter().skip(1).map(|next| next.base).chain([log.reserved_end()]))
 }
 
-/// A segment with a timestamp in the future ages by its file time (KAFKA-20609).
+/// The age by the records' timestamps, so that a backfill leaves the disk once it is uploaded. A segment with a timestamp in the future
+/// ages by its file time (KAFKA-20609).
 fn age_ms(now: Timestamp, segment: &Segment) -> i64 {
-    now.get().saturating_sub(if segment.age_from() > now { segment.created } else { segment.age_from() }.get())
+    let newest = segment.largest.map(|largest| largest.timestamp).filter(|newest| *newest <= now);
+    now.get().saturating_sub(newest.unwrap_or(segment.created).get())
 }
 
 /// The offset ranges to upload next, from `offsets.start` and below the last stable offset `offsets.end`. Each lies in one local segment.

@@ -344,7 +344,7 @@ fn an_empty_context_can_be_deleted_and_reuses_no_id() {
         delete(erase);
     }
     assert_eq!(node.get("/contexts"), json!([".", ".eu"]));
-    assert_eq!([delete("/contexts/.eu"), delete("/contexts/.unknown")], [json!({}), json!({})]);
+    assert_eq!([delete("/contexts/.eu"), delete("/contexts/.unknown")], [Value::Null, Value::Null]);
     assert_eq!(delete("/contexts/:.:")["error_code"], 42205);
     let restarted = Node::start(&cluster.bootstrap, "");
     assert_eq!(restarted.get("/contexts"), json!(["."]));

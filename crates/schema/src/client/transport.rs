@@ -148,6 +148,7 @@ impl Transport {
         let message = parsed.as_ref().and_then(|body| Some((body["error_code"].as_i64()?, body["message"].as_str()?.to_owned())));
         match (status.as_u16(), parsed, message) {
             (200..300, Some(body), _) => Ok(body),
+            (204, ..) if method == Method::DELETE => Ok(Value::Null),
             (408 | 429 | 500.., _, Some((_, message))) => Err(Error::new(ErrorKind::Unavailable, message)),
             (400.., _, Some((code, message))) => Err(Error::new(ErrorKind::Registry(code), format_args!("{message} (error code {code})"))),
             (404, ..) if is_optional => Err(Error::new(ErrorKind::Registry(404), "the schema registry does not have this route")),

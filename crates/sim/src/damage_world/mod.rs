@@ -105,7 +105,9 @@ impl Run {
     /// Writes across a restart of the victim and two leader epochs. Returns the victim's files at that restart.
     async fn fill(&mut self) -> cases::Tree {
         Workload::create_topics(&self.cluster).await;
-        self.workload.write(&self.cluster, 8).await;
+        self.workload.write(&self.cluster, OLD_BELOW).await;
+        self.cluster.ids().into_iter().for_each(|node| self.cluster.jump_clock(node, 6 * DAY_MS));
+        self.workload.write(&self.cluster, 8 - OLD_BELOW).await;
         self.cluster.stop(self.victim).await;
         let backup = cases::read_tree(&self.cluster, self.victim);
         self.cluster.restart(self.victim).await;

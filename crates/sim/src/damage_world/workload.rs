@@ -18,7 +18,7 @@ const TRANSACTIONAL: &str = "transactional";
 pub(super) const TOPICS: [&str; 3] = [TIMED, COMPACTED, TRANSACTIONAL];
 /// The records of [`TIMED`] below this offset are deleted by request.
 const DELETED_BELOW: i64 = 2;
-/// Those below this one are six days old.
+/// The clocks advance by six days before the record with this offset.
 pub(super) const OLD_BELOW: i64 = 6;
 
 /// The latest value of each key of each topic.
@@ -44,22 +44,22 @@ impl Workload {
         // Segments of three or four batches.
         let small = ("segment.index.bytes", "48");
         cluster.create_topic(TIMED, 1, 3, &[small]).await;
-        cluster.create_topic(TRANSACTIONAL, 1, 3, &[small]).await;
+        cluster.create_topic(TRANSACTIONAL, 1, 3, &[small, ("retention.ms", "-1")]).await;
         cluster.create_topic(COMPACTED, 1, 3, &[small, ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0.01")]).await;
     }
 
     /// Each round writes a record to every topic.
     pub(super) async fn write(&mut self, cluster: &TestCluster, rounds: i64) {
         for round in self.rounds..self.rounds + rounds {
-            let (now, name) = (cluster.os().clock.now().0, round.to_string());
-            self.put(cluster, TIMED, (&name, Some(&name)), if round < OLD_BELOW { now - 6 * DAY_MS } else { now }).await;
+            let (now, name) = (cluster.os().clock.now().0 + if round < OLD_BELOW { 0 } else { 6 * DAY_MS }, round.to_string());
+            self.put(cluster, TIMED, (&name, Some(&name)), now).await;
             self.old.extend((round < OLD_BELOW).then(|| (TIMED, name.clone())));
             // Some keys are written once, some often, and one is deleted.
             let key = if round % 3 == 0 { round } else { round % 3 };
             let (key, value) = if round == 10 { (3, None) } else { (key, Some(name.as_str())) };
             self.put(cluster, COMPACTED, (&key.to_string(), value), now).await;
             if round % 2 == 0 {
-                self.transact(cluster, &name, round % 4 == 0).await;
+                self.transact(cluster, (&name, now), round % 4 == 0).await;
             }
         }
         self.rounds += rounds;
@@ -90,12 +90,12 @@ impl Workload {
         };
     }
 
-    async fn transact(&mut self, cluster: &TestCluster, value: &str, commits: bool) {
+    async fn transact(&mut self, cluster: &TestCluster, (value, now): (&str, i64), commits: bool) {
         let mut producer = match self.transactor.take() {
             Some(transactor) => transactor,
             None => cluster.wait_for("a producer ID", async || begin(cluster).await).await,
         };
-        produce(cluster, TRANSACTIONAL, &producer.produce((TRANSACTIONAL, 0), 0, cluster.os().clock.now().0, value.as_bytes())).await;
+        produce(cluster, TRANSACTIONAL, &producer.produce((TRANSACTIONAL, 0), 0, now, value.as_bytes())).await;
         let ending = async || {
             let coordinator = coordinator(cluster).await?;
             let response = call(cluster, coordinator, &producer.end(commits), 5).await?;

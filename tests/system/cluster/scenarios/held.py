@@ -4,7 +4,6 @@ import os
 import random
 import re
 import subprocess
-import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -192,11 +191,12 @@ def disk_runbook(context: Context) -> None:
     find = ["log-dirs", "--describe"]
     remedies = [["logs" if word in ("events", "scratch") else word for word in words] for words in runbook("MilenaDiskFilling")[1:]]
     check(len(remedies) == 2, f"the runbook has the remedies {remedies}")
-    for remedy in remedies:
-        # The record is older than the runbook's retention, and younger than the default.
+    for printed in remedies:
+        # Retention counts from a record's arrival, so a second stands for the runbook's day.
+        remedy = [word.replace("=86400000", "=1000") for word in printed]
         producer = Producer({"bootstrap.servers": node.endpoint, "log_level": 0})
         while free_share(disk) >= 0.09:
-            producer.produce("logs", bytes(900_000), timestamp=int((time.time() - 3 * 86400) * 1000))
+            producer.produce("logs", bytes(900_000))
             check(producer.flush(TIMEOUT_SECONDS) == 0, "the record was not acknowledged")
         check("% full" in milena("cluster", "status") and "logs" in milena(*find), "the filling disk or its topic is not reported")
         milena(*remedy)

@@ -71,18 +71,21 @@ def tiered_runbook(context: Context) -> None:
         write(clients, "logs", 40, days_ago)
         wait_for("the history to leave the disk", lambda: used() < 0.2)
     history = offset(clients, "logs", OffsetSpec.latest())
+    # Retention counts from a record's arrival, so a second stands for the runbook's day.
+    milena(cluster, *(word.replace("=86400000", "=1000,local.retention.ms=1000") for word in printed_command("retention.ms")))
+    wait_for("the shorter retention", lambda: offset(clients, "logs", OffsetSpec.earliest()) == history)
+    milena(cluster, "topics", "recover", "logs", "--as", "recovered")
+    recovered = offset(clients, "recovered", OffsetSpec.latest())
+    check(recovered == history, f"{recovered} of {history} records were recovered")
+
+    restored = f"retention.ms={365 * DAY_MS},local.retention.ms={DAY_MS}"
+    milena(cluster, "configs", "--alter", "--topic", "logs", "--add-config", restored)
     while used() < 0.91:
         write(clients, "logs", 2, 0.1)
     wait_for("the advice", lambda: "local.retention.ms" in run_milena(cluster, "cluster", "status").stdout)
     milena(cluster, *printed_command("local.retention.ms"))
     wait_for("free space", lambda: used() < 0.2)
-    check(offset(clients, "logs", OffsetSpec.earliest()) == 0, "the runbook's command has deleted records")
-
-    milena(cluster, *printed_command("retention.ms"))
-    wait_for("the shorter retention", lambda: offset(clients, "logs", OffsetSpec.earliest()) == history)
-    milena(cluster, "topics", "recover", "logs", "--as", "recovered")
-    recovered = offset(clients, "recovered", OffsetSpec.latest())
-    check(recovered == history, f"{recovered} of {history} records were recovered")
+    check(offset(clients, "logs", OffsetSpec.earliest()) == history, "the runbook's command has deleted records")
 
 
 def tiered_purge(context: Context) -> None:

@@ -13,6 +13,7 @@ async fn a_stalled_key_set_endpoint_does_not_delay_reloads() {
         ("inter.broker.listener.name", "SASL_PLAINTEXT"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("sasl.oauthbearer.expected.audience", "kafka"),
+        ("sasl.oauthbearer.allow.unverified.issuer", "true"),
         ("sasl.oauthbearer.jwks.endpoint.url", &format!("http://{}/keys", provider.local_addr().unwrap())),
     ]);
     let serve = async {

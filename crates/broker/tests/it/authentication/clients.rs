@@ -227,11 +227,15 @@ async fn oauth_tokens_are_checked_against_the_current_key_set() {
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("listener.name.client.sasl.oauthbearer.jwks.endpoint.url", "file:/keys.json"),
         ("listener.name.client.oauthbearer.sasl.oauthbearer.expected.audience", "kafka"),
+        ("listener.name.client.sasl.oauthbearer.expected.issuer", "idp"),
     ];
     let broker = on_loopback("SASL_PLAINTEXT", &[("/keys.json", &key_set("old", &old))], &options).await;
     let file = tempfile::NamedTempFile::new().unwrap();
     let log_in_with = async |algorithm: &str, id: &str, key: &KeyPair, audience: &str| {
-        let parts = [json!({"alg": algorithm, "kid": id}), json!({"sub": "ann", "aud": audience, "iat": 0, "exp": 99_999_999_999_i64})];
+        let parts = [
+            json!({"alg": algorithm, "kid": id}),
+            json!({"sub": "ann", "iss": "idp", "aud": audience, "iat": 0, "exp": 99_999_999_999_i64}),
+        ];
         let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         let signature = if algorithm == "none" { Vec::new() } else { key.sign(signed.as_bytes()).unwrap() };
         std::fs::write(&file, format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))).unwrap();

@@ -204,6 +204,12 @@ fn restarts_alone_never_copy_a_compacted_replica_again() {
                 // A replica that is copied again sets its records aside first.
                 assert!(report(&cluster, node).await.directories[0].strays.is_empty(), "seed {seed}, round {round}");
             }
+            // Only a pass over new records removes a tombstone, and the last one may have run while a replica was away.
+            for _ in 0..8 {
+                let records = batches::of_keys(cluster.os().clock.now().0, &[(b"filler", Some(b"3"))]);
+                assert_eq!(send(&cluster, cluster.wait_for_leader(TOPIC, 0).await, records).await, ErrorCode::None);
+                sleep(&cluster, 1).await;
+            }
             for node in ALL {
                 assert_eq!(keys(&cluster, node).await.unwrap(), ["kept"], "seed {seed}: node {node} has not removed the tombstones");
             }

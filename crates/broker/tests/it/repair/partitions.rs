@@ -342,7 +342,7 @@ fn a_tombstone_outlives_the_absence_of_a_replica() {
 fn an_unclean_election_picks_the_most_complete_log_and_the_rest_is_set_aside() {
     simulate(9, async {
         let mut cluster = TestCluster::builder().controllers(1).brokers(3).start().await;
-        create(&cluster, &[2, 3, 4], &[]).await;
+        create(&cluster, &[2, 3, 4], &[("min.insync.replicas", "1")]).await;
         write(&cluster, 0..1).await;
         cluster.stop(2).await;
         write(&cluster, 1..29).await;

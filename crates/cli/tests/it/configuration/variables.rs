@@ -80,7 +80,9 @@ fn the_default_trust_store_replaces_the_cas_of_the_system() {
     let site = Site::new();
     let variables =
         format!("KAFKA_LISTENERS=SSL://127.0.0.1:{{1}}\n{KEY_STORE}\nKAFKA_SSL_CLIENT_AUTH=required\nSSL_CERT_FILE=other-ca.pem");
-    assert!(site.run("server --check image", &variables).unwrap().contains("admits the certificates of every CA that this system trusts"));
+    assert!(
+        site.run("server --check image", &variables).unwrap_err().contains("admit the certificates of every CA that this system trusts")
+    );
     let _node = site.start("image", &format!("{variables}\nKAFKA_OPTS=-Djavax.net.ssl.trustStore=ca.pem"));
     site.create(&certificate("bare")).unwrap();
     site.create(&certificate("stranger")).unwrap_err();
@@ -98,7 +100,8 @@ fn the_default_trust_store_serves_an_https_key_set() {
     let words = site.expand("s_server -WWW -accept 127.0.0.1:{2} -cert node.crt -key node.key");
     let _issuer = site.spawn("issuer.log", site.command("openssl", "").args(words.split(' '))).until("ACCEPT");
     let variables = "KAFKA_LISTENERS=SASL_PLAINTEXT://127.0.0.1:{1}\nKAFKA_SASL_ENABLED_MECHANISMS=OAUTHBEARER
-        KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL=https://127.0.0.1:{2}/keys\nKAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS=1";
+        KAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL=https://127.0.0.1:{2}/keys\nKAFKA_SASL_OAUTHBEARER_JWKS_ENDPOINT_RETRY_BACKOFF_MAX_MS=1
+        KAFKA_SASL_OAUTHBEARER_EXPECTED_ISSUER=idp";
     site.run("server --check image", variables).unwrap_err();
     site.run("server --check image", &format!("{variables}\nKAFKA_OPTS=-Djavax.net.ssl.trustStore=ca.pem")).unwrap();
 }

@@ -65,7 +65,7 @@ fn a_bad_file_changes_nothing() {
 #[test]
 fn dump_log_decodes_the_metadata_log_of_a_broker() {
     let broker = Broker::start();
-    broker.tool("topics --create --topic orders --partitions 2").succeeded();
+    broker.tool("topics --create --topic orders --partitions 2 --replication-factor 1").succeeded();
     let line = "dump-log --cluster-metadata-decoder --files milena-data/__cluster_metadata-0/00000000000000000000.log";
     let dump = run(command(MILENA, line).current_dir(&broker.directory), b"").succeeded().stdout;
     assert!(!dump.contains("skipping"), "{dump}");

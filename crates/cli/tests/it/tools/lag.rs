@@ -57,12 +57,12 @@ fn the_wide_lists_have_totals() {
 }
 
 #[test]
-fn a_time_without_an_offset_is_utc_and_says_so_elsewhere() {
+fn a_time_without_an_offset_is_refused_unless_the_local_zone_is_utc() {
     let broker = Broker::start();
-    let consume =
-        |zone: &str, time: &str| run(broker.command(&format!("consume t -e --since {time}")).env("TZ", zone), b"").succeeded().stderr;
-    assert!(consume("CET-1", "2026-01-01T12:00").contains("read as UTC; for your local time, write '2026-01-01T12:00+01:00'"));
-    assert!(!consume("CET-1", "2026-01-01T12:00+01:00").contains("warning") && !consume("UTC0", "2026-01-01T12:00").contains("warning"));
+    let consume = |zone: &str, time: &str| run(broker.command(&format!("consume t -e --since {time}")).env("TZ", zone), b"");
+    consume("CET-1", "2026-01-01T12:00").failed(2, "write '2026-01-01T12:00+01:00' for your local time");
+    consume("CET-1", "2026-01-01T12:00+01:00").succeeded();
+    consume("UTC0", "2026-01-01T12:00").succeeded();
 }
 
 #[test]

@@ -68,8 +68,8 @@ fn markers_and_aborted_and_open_transactions_are_not_records() {
         producer
     });
     for (flags, committed, all) in [("-e", "abc", "abXcYZopen"), ("--last 2", "bc", "Zopen"), ("-o -3 -e", "abc", "YZopen")] {
-        assert_eq!(read(&broker, &format!("t {flags} --isolation-level read_committed")), committed);
-        assert_eq!(read(&broker, &format!("t {flags}")), all);
+        assert_eq!(read(&broker, &format!("t {flags}")), committed);
+        assert_eq!(read(&broker, &format!("t {flags} --isolation-level read_uncommitted")), all);
     }
     assert_eq!(read(&broker, "t -e -g g --isolation-level read_committed"), "abc");
 }

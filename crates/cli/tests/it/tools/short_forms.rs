@@ -262,17 +262,16 @@ fn the_copy_of_a_topic_has_its_options_and_only_committed_records() {
     let broker = Broker::start();
     broker.tool("topics alter t -p 2 -c retention.ms=30d").succeeded();
     broker.pipe("produce t -p 0", b"kept\n").succeeded();
-    let records = || broker.tool("consume t -e --output json").succeeded();
-    assert!(!records().stderr.contains("aborted"));
+    let records = || broker.tool("consume t -e --isolation-level read_uncommitted").succeeded().stdout.lines().count();
     let line = "producer-perf --topic t --payload-monotonic --num-records 2 --throughput 0.001 --transactional-id x";
     let mut producer = broker.command(line).spawn().unwrap();
-    until(|| records().stderr.contains("may include records of aborted transactions"));
+    until(|| records() > 1);
     producer.kill().unwrap();
     producer.wait().unwrap();
     broker.tool("transactions fence --transactional-id x").succeeded();
 
     broker.tool("topics create copy --like t").succeeded();
-    let committed = broker.tool("consume t --to-end --isolation-level read_committed --output json").succeeded();
+    let committed = broker.tool("consume t --to-end --output json").succeeded();
     broker.pipe("produce copy --input json --keep-partitions", &committed.bytes).succeeded();
     assert_eq!(broker.tool("consume copy -e").succeeded().stdout, "kept\n");
     let copy = &broker.tool("topics describe copy --output json").succeeded().json()[0];

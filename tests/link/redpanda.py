@@ -58,7 +58,8 @@ def from_redpanda(site: Site) -> None:
     assert refusal.count("[options]") == 1 and "schema.id.validation" in refusal, refusal
     del source.overrides["orders"]["redpanda.value.schema.id.validation"]
     preview = site.tool("link", "promote", "old", "--dry-run", "--fence-source", *target.at)
-    assert "older than retention.ms: readings; the end of the link pauses" in preview and "whether the source enforces the fence" in preview, preview
+    assert "older than retention.ms: readings; the end of the link pauses" in preview, preview
+    assert "whether the source enforces the fence" in preview, preview
     result = site.tool("link", "promote", "old", "--fence-source", *target.at)
     assert "readings; the end of the link pauses" in result and "whether the source enforces the fence" in result, result
     paused_until = int(re.findall(r"paused\.until\.ms=(\d+)", target.options("readings"))[0])

@@ -517,6 +517,26 @@ fn a_reassignment_completes_when_the_last_new_replica_is_in_sync() {
 }
 
 #[test]
+fn a_new_controller_removes_no_replica_until_the_others_have_reported() {
+    let mut fixture = Fixture::new(&[1, 2], 1);
+    fixture.reassign(Some(&[1, 3])).expect("accepted");
+    fixture.fail_over();
+    fixture.heartbeat(1, WantedState::Serving).expect("registered");
+    fixture.set_isr(&[1, 2, 3]).expect("accepted");
+    assert_eq!(ids(&fixture.partition().replicas), [1, 3, 2]);
+    let mut healthy = Fixture { metadata: fixture.metadata.clone(), logs: BTreeMap::new(), ..fixture };
+    healthy.heartbeat(3, WantedState::Serving).expect("registered");
+    assert_eq!(ids(&healthy.partition().replicas), [1, 3]);
+
+    let damage = (TOPIC, INDEX, crate::metadata::Impairment::Damaged);
+    for (reported, replicas) in [(vec![damage], vec![1, 3, 2]), (vec![], vec![1, 3])] {
+        fixture.metadata.report_impairments(BrokerId(3), fixture.epoch(3), reported);
+        fixture.heartbeat(3, WantedState::Serving).expect("registered");
+        assert_eq!(ids(&fixture.partition().replicas), replicas);
+    }
+}
+
+#[test]
 fn a_reassignment_never_drops_the_only_replica_in_sync() {
     let mut fixture = Fixture::new(&[1], 1);
     fixture.reassign(Some(&[2, 3])).expect("accepted");

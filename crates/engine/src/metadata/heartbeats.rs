@@ -71,6 +71,7 @@ impl Metadata {
             Err(error) => return (vec![], Reply::Heartbeat(Err(error))),
         };
         let should_shut_down = ask.wanted == WantedState::ShutDown || broker.in_controlled_shutdown;
+        let was_unheard = self.sessions.is_unheard(broker.id);
         let is_caught_up = self.sessions.is_caught_up(broker.id, ask.metadata_offset);
         let is_stalled = self.stalls.on_heartbeat(now, &self.image, broker.id, ask.metadata_offset) >= self.session_timeout();
         let is_fenced = should_shut_down || ask.wanted == WantedState::Fenced || is_stalled || (broker.fenced && !is_caught_up);
@@ -102,6 +103,9 @@ impl Metadata {
             draft.push(Record::BrokerChange(change));
         }
         draft.reconcile(affected, None);
+        if was_unheard {
+            self.resume_reassignments(broker.id, &mut draft);
+        }
         self.recover_partitions(broker.id, &mut draft);
         (draft.records, Reply::Heartbeat(Ok(BrokerStatus { is_caught_up, is_fenced, should_shut_down })))
     }

@@ -85,4 +85,14 @@ impl Metadata {
         // A reassignment may have waited for the repair.
         self.impairments.ended.iter().for_each(|(topic, index, _)| draft.change(*topic, *index, |change| change));
     }
+
+    /// Completes the reassignments that have waited for the first report of `broker`.
+    pub(super) fn resume_reassignments(&self, broker: BrokerId, draft: &mut Draft<'_>) {
+        for (topic, index) in self.hosted.on(broker) {
+            let partition = self.image.topic_or_held(topic).and_then(|topic| topic.partitions.get(&index));
+            if partition.is_some_and(|it| !it.adding.is_empty() || !it.removing.is_empty()) {
+                draft.change(topic, index, |change| change);
+            }
+        }
+    }
 }

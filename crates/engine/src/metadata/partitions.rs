@@ -202,7 +202,7 @@ impl ChangeBuilder<'_> {
         self.next.replicas = replicas;
     }
 
-    /// Completes when every added replica is in sync, and removing the others leaves enough in sync and none with holes.
+    /// Completes when every added replica is in sync, and removing the others leaves enough in sync and none that may have holes.
     fn complete_reassignment(&mut self) {
         let next = &self.next;
         if (next.adding.is_empty() && next.removing.is_empty()) || !next.adding.iter().all(|id| next.isr.contains(id)) {
@@ -211,8 +211,11 @@ impl ChangeBuilder<'_> {
         let target: Vec<BrokerId> = next.replicas.iter().copied().filter(|id| !next.removing.contains(id)).collect();
         let lowers_factor = next.removing.len() > next.adding.len();
         let needed = if lowers_factor { target.len() } else { self.rules.min_isr.for_replicas(target.len()).min(target.len()) };
-        let is_damaged = |id: &BrokerId| self.rules.reports.impairments.has(*id, (self.rules.topic_id, self.index), Impairment::Damaged);
-        if target.iter().filter(|id| next.isr.contains(id)).count() >= needed.max(1) && !target.iter().any(is_damaged) {
+        let reports = self.rules.reports;
+        let may_be_damaged = |id: &BrokerId| {
+            reports.sessions.is_unheard(*id) || reports.impairments.has(*id, (self.rules.topic_id, self.index), Impairment::Damaged)
+        };
+        if target.iter().filter(|id| next.isr.contains(id)).count() >= needed.max(1) && !target.iter().any(may_be_damaged) {
             self.set_replicas(target);
             (self.next.adding, self.next.removing) = (vec![], vec![]);
         }

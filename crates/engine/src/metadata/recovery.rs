@@ -23,6 +23,7 @@ use std::time::Duration;
 use crate::metadata::cuts::Cuts;
 use crate::metadata::impairments::{Impairment, Impairments};
 use crate::metadata::partitions::{Draft, Election};
+use crate::metadata::sessions::Sessions;
 use crate::metadata::suspicions::Suspicions;
 use crate::metadata::{Broker, Image, Metadata, Partition, Topic};
 use crate::planted::Planted;
@@ -64,6 +65,7 @@ pub(super) struct Positions {
 pub(super) struct Reports<'a> {
     positions: &'a Positions,
     pub impairments: &'a Impairments,
+    pub sessions: &'a Sessions,
     suspicions: &'a Suspicions,
     /// How long an election waits for a missing report.
     wait: Duration,
@@ -132,7 +134,13 @@ impl Reports<'_> {
 
 impl Metadata {
     pub(super) fn reports(&self) -> Reports<'_> {
-        Reports { positions: &self.positions, impairments: &self.impairments, suspicions: &self.suspicions, wait: self.session_timeout() }
+        Reports {
+            positions: &self.positions,
+            impairments: &self.impairments,
+            sessions: &self.sessions,
+            suspicions: &self.suspicions,
+            wait: self.session_timeout(),
+        }
     }
 
     /// Elects a leader wherever the positions that `broker` reported allow it.

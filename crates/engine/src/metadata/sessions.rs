@@ -75,6 +75,11 @@ impl Sessions {
         self.sessions.get(&broker).map(|session| session.contact)
     }
 
+    /// Whether the broker has a session, but this controller may lack its latest report.
+    pub(super) fn is_unheard(&self, broker: BrokerId) -> bool {
+        matches!(self.contact(broker), Some(Contact::Unconfirmed | Contact::Dead))
+    }
+
     /// Also starts the session of a broker that is registering.
     pub(super) fn on_heartbeat(&mut self, now: Monotonic, image: &Image, broker: BrokerId) {
         self.renew(now, image, broker, Contact::Heartbeating);

@@ -1,11 +1,11 @@
 //! Whether a reader's Avro schema can read a writer's data, with the verdicts of Java's `SchemaCompatibility`.
 //!
-//! One rule is added: a decimal's scale must not change, because the same bytes would then be another number.
+//! Changes that Java accepts are refused if its reader would then fail or get another value, as after a change of a decimal's scale.
 
 use std::collections::{HashMap, HashSet};
 
 use super::times::Temporal;
-use super::{Avro, Field, Id, Kind, Name};
+use super::{Avro, Field, Id, Kind, Name, Node};
 use crate::MAX_DEPTH;
 use crate::error::shortened;
 use crate::schema::Findings;
@@ -23,6 +23,15 @@ struct Comparison<'a> {
 }
 
 impl Avro {
+    /// The one branch with which resolution reads `written`. It prefers the writer's own type to a promotion.
+    pub(super) fn branch_for(&self, branches: &[Id], written: &Kind) -> Option<usize> {
+        let find = |is_match: &dyn Fn(&Kind) -> bool| branches.iter().position(|branch| is_match(&self.node(*branch).kind));
+        let has_own_type = |kind: &Kind| kind.type_name() == written.type_name();
+        find(&|kind| has_own_type(kind) && kind.branch_name() == written.branch_name())
+            .or_else(|| find(&|kind| has_own_type(kind) && names_match(kind, written)))
+            .or_else(|| find(&|kind| !has_own_type(kind) && is_promotable(written, kind)))
+    }
+
     pub(crate) fn compare(&self, writer: &Self, findings: &mut Findings) {
         let mut comparison = Comparison { reader: self, writer, verdicts: HashMap::new(), steps: 0, is_too_complex: false };
         let root = self.node(self.root).kind.name().map_or("the root", Name::simple);
@@ -79,15 +88,9 @@ impl Comparison<'_> {
             (Kind::Fixed { size, .. }, Kind::Fixed { size: written, .. }) if size != written => {
                 ("FIXED_SIZE_MISMATCH", format!("the reader's fixed has {size} bytes and the writer's {written}"))
             }
-            _ => match (ours.decimal(), theirs.decimal()) {
-                (Some((_, scale)), Some((_, written))) if scale != written => {
-                    ("DECIMAL_SCALE_CHANGED", format!("the reader's decimal has scale {scale} and the writer's {written}"))
-                }
-                _ if Temporal::of(ours).zip(Temporal::of(theirs)).is_some_and(|(ours, theirs)| !ours.has_unit_of(theirs)) => {
-                    let [ours, theirs] = [ours, theirs].map(|node| node.logical_type().unwrap_or_default());
-                    ("TIME_UNIT_CHANGED", format!("the reader's {ours} counts other units than the writer's {theirs}"))
-                }
-                _ => return true,
+            _ => match changed_meaning(ours, theirs) {
+                Some(change) => change,
+                None => return true,
             },
         };
         findings.add(path, rule, reason);
@@ -95,26 +98,17 @@ impl Comparison<'_> {
     }
 
     fn union_reads(&mut self, branches: &[Id], writer: Id, path: &str, depth: usize, findings: &mut Findings) -> bool {
-        let (written, mut nearest) = (&self.writer.node(writer).kind, Findings::default());
+        let written = &self.writer.node(writer).kind;
         self.steps += branches.len();
-        // Resolution prefers the writer's own type to a promotion, so no other branch can excuse a changed scale.
-        let is_own_type = |branch: &Id| self.reader.node(*branch).kind.branch_name() == written.branch_name();
-        let selected = self.writer.node(writer).decimal().and_then(|_| branches.iter().position(is_own_type));
-        for branch in selected.map_or(branches, |index| &branches[index..=index]) {
-            let kind = &self.reader.node(*branch).kind;
-            if is_promotable(written, kind) && names_match(kind, written) && self.reads(*branch, writer, path, depth + 1, &mut nearest) {
-                return true;
-            }
-        }
-        nearest.0.iter().for_each(|finding| findings.add(&finding.path, finding.rule, &finding.reason));
-        if nearest.0.is_empty() {
+        let Some(index) = self.reader.branch_for(branches, written) else {
             findings.add(
                 path,
                 "MISSING_UNION_BRANCH",
                 format_args!("the reader's union cannot read the writer's {}", written.branch_name()),
             );
-        }
-        false
+            return false;
+        };
+        self.reads(branches[index], writer, path, depth + 1, findings)
     }
 
     fn fields_read(&mut self, fields: &[Field], written: &[Field], path: &str, depth: usize, findings: &mut Findings) -> bool {
@@ -123,7 +117,14 @@ impl Comparison<'_> {
         let mut verdict = true;
         for field in fields {
             let path = shortened(format!("{path}.{}", field.name), 500);
-            match [&field.name].into_iter().chain(&field.aliases).find_map(|name| by_name.get(name)) {
+            let mut sources = [&field.name].into_iter().chain(&field.aliases).filter_map(|name| by_name.get(name));
+            match sources.next() {
+                Some(source) if let Some(other) = sources.find(|other| other.name != source.name) => {
+                    let reason =
+                        format_args!("the reader's field matches the writer's {} and {}; remove an alias", source.name, other.name);
+                    findings.add(&path, "AMBIGUOUS_ALIAS", reason);
+                    verdict = false;
+                }
                 Some(source) => verdict &= self.reads(field.schema, source.schema, &path, depth + 1, findings),
                 None if field.default.is_some() => {}
                 None => {
@@ -134,6 +135,29 @@ impl Comparison<'_> {
             }
         }
         verdict
+    }
+}
+
+/// The rule and the reason, if the reader's logical type gives the writer's value another meaning. Adding or removing one does not.
+fn changed_meaning(reader: &Node, writer: &Node) -> Option<(&'static str, String)> {
+    let [ours, theirs] = [reader, writer].map(|node| node.logical_type().unwrap_or(node.kind.type_name()));
+    let other_type = || ("LOGICAL_TYPE_CHANGED", format!("the reader's {ours} means something else than the writer's {theirs}"));
+    match (reader.decimal(), writer.decimal()) {
+        (Some((_, scale)), Some((_, written))) if scale != written => {
+            Some(("DECIMAL_SCALE_CHANGED", format!("the reader's decimal has scale {scale} and the writer's {written}")))
+        }
+        (Some((precision, _)), Some((written, _))) if precision < written => {
+            Some(("DECIMAL_PRECISION_NARROWED", format!("the reader's decimal has precision {precision} and the writer's {written}")))
+        }
+        (Some(_), None) if matches!(writer.kind, Kind::String) => Some(other_type()),
+        (None, Some(_)) if matches!(reader.kind, Kind::String) => Some(other_type()),
+        _ => {
+            let (read, written) = Temporal::of(reader).zip(Temporal::of(writer))?;
+            if !read.has_unit_of(written) {
+                return Some(("TIME_UNIT_CHANGED", format!("the reader's {ours} counts other units than the writer's {theirs}")));
+            }
+            (ours != theirs).then(other_type)
+        }
     }
 }
 

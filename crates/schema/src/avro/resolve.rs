@@ -39,7 +39,9 @@ impl Resolution<'_> {
         let (ours, theirs) = (self.reader.node(reader), self.writer.node(writer));
         match (&ours.kind, &theirs.kind) {
             (_, Kind::Union(branches)) => pending.extend(branches.iter().map(|branch| (reader, *branch))),
-            (Kind::Union(branches), written) => pending.extend(self.branch_for(branches, written).map(|index| (branches[index], writer))),
+            (Kind::Union(branches), written) => {
+                pending.extend(self.reader.branch_for(branches, written).map(|index| (branches[index], writer)))
+            }
             (Kind::Array(ours), Kind::Array(theirs)) | (Kind::Map(ours), Kind::Map(theirs)) => pending.push((*ours, *theirs)),
             (Kind::Record { fields, .. }, Kind::Record { fields: written, .. }) if names_match(&ours.kind, &theirs.kind) => {
                 for field in fields {
@@ -67,7 +69,7 @@ impl Resolution<'_> {
         Ok(match (&ours.kind, &theirs.kind, datum) {
             (_, Kind::Union(branches), Datum::Union(index, datum)) => self.value(reader, branches[index], *datum)?,
             (Kind::Union(branches), written, datum) => {
-                let index = self.branch_for(branches, written).ok_or_else(mismatch)?;
+                let index = self.reader.branch_for(branches, written).ok_or_else(mismatch)?;
                 Datum::Union(index, Box::new(self.value(branches[index], writer, datum)?))
             }
             (ours, theirs, _) if !is_promotable(theirs, ours) || !names_match(ours, theirs) => return Err(mismatch()),
@@ -97,15 +99,6 @@ impl Resolution<'_> {
                 (_, datum) => datum,
             },
         })
-    }
-
-    /// The writer's own type comes before another name, and both before a promotion.
-    fn branch_for(&self, branches: &[Id], written: &Kind) -> Option<usize> {
-        let find = |is_match: &dyn Fn(&Kind) -> bool| branches.iter().position(|branch| is_match(&self.reader.node(*branch).kind));
-        let has_own_type = |kind: &Kind| kind.type_name() == written.type_name();
-        find(&|kind| has_own_type(kind) && kind.branch_name() == written.branch_name())
-            .or_else(|| find(&|kind| has_own_type(kind) && names_match(kind, written)))
-            .or_else(|| find(&|kind| !has_own_type(kind) && is_promotable(written, kind)))
     }
 
     fn record(&self, fields: &[Field], written: &[Field], values: Vec<Datum>) -> Result<Datum> {

@@ -1,11 +1,14 @@
 //! Whether a reader's Protobuf schema can read a writer's data. Messages match by name and fields by number.
 
 use std::collections::{BTreeSet, HashSet};
+use std::ops::RangeInclusive;
 
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 
 use super::Protobuf;
 use crate::schema::Findings;
+
+const LOSES_ELEMENTS: &str = "the writer's field is repeated, and the reader keeps at most one of its values; use a new number";
 
 impl Protobuf {
     pub(crate) fn compare(&self, writer: &Self, findings: &mut Findings) {
@@ -25,6 +28,7 @@ impl Protobuf {
                 continue;
             };
             compare_fields(&message, &written, &mut pending, findings);
+            compare_extensions(&message, &written, &mut pending, findings);
             compare_oneofs(&message, &written, findings);
             pending.extend(written.child_messages());
         }
@@ -45,10 +49,22 @@ fn compare_fields(message: &MessageDescriptor, written: &MessageDescriptor, pend
         };
         match (field.kind(), source.kind()) {
             (Kind::Message(entry), Kind::Message(written)) if entry.is_map_entry() && written.is_map_entry() => {
-                compare_types(&field, &entry.map_entry_key_field().kind(), written.map_entry_key_field().kind(), pending, findings);
-                compare_types(&field, &entry.map_entry_value_field().kind(), written.map_entry_value_field().kind(), pending, findings);
+                compare_types(
+                    field.full_name(),
+                    &entry.map_entry_key_field().kind(),
+                    written.map_entry_key_field().kind(),
+                    pending,
+                    findings,
+                );
+                compare_types(
+                    field.full_name(),
+                    &entry.map_entry_value_field().kind(),
+                    written.map_entry_value_field().kind(),
+                    pending,
+                    findings,
+                );
             }
-            (kind, written) => compare_types(&field, &kind, written, pending, findings),
+            (kind, written) => compare_types(field.full_name(), &kind, written, pending, findings),
         }
         compare_labels(&field, &source, findings);
     }
@@ -62,24 +78,47 @@ fn compare_labels(field: &FieldDescriptor, source: &FieldDescriptor, findings: &
     {
         let reason = format_args!("the reader's numeric field is {label} and the writer's {written}");
         findings.add(field.full_name(), "FIELD_NUMERIC_LABEL_CHANGED", reason);
-    } else if is_numeric && source.is_list() && real_oneof(field).is_some() {
-        findings.add(
-            field.full_name(),
-            "FIELD_NUMERIC_LABEL_CHANGED",
-            "the reader's numeric field is in a oneof and the writer's repeated",
-        );
+    } else if source.cardinality() == Cardinality::Repeated && field.cardinality() != Cardinality::Repeated {
+        findings.add(field.full_name(), "REPEATED_FIELD_NARROWED", LOSES_ELEMENTS);
     } else if is_required(field) && !is_required(source) {
         findings.add(field.full_name(), "REQUIRED_FIELD_ADDED", "the reader requires this field, and the writer may omit it");
     }
 }
 
-fn compare_types(field: &FieldDescriptor, kind: &Kind, written: Kind, pending: &mut Vec<MessageDescriptor>, findings: &mut Findings) {
-    if encoding(kind) != encoding(&written) {
-        let rule = if kind.as_message().and(written.as_message()).is_some() { "FIELD_NAMED_TYPE_CHANGED" } else { "FIELD_KIND_CHANGED" };
-        let reason = format_args!("field {} is {kind:?} for the reader and {written:?} for the writer; use a new number", field.number());
-        findings.add(field.full_name(), rule, reason);
-    } else if let Kind::Message(written) = written {
-        pending.push(written);
+fn compare_extensions(
+    message: &MessageDescriptor,
+    written: &MessageDescriptor,
+    pending: &mut Vec<MessageDescriptor>,
+    findings: &mut Findings,
+) {
+    for (field, source) in message.extensions().filter_map(|field| written.get_extension(field.number()).map(|source| (field, source))) {
+        compare_types(field.full_name(), &field.kind(), source.kind(), pending, findings);
+        if source.is_list() && !field.is_list() {
+            findings.add(field.full_name(), "REPEATED_FIELD_NARROWED", LOSES_ELEMENTS);
+        }
+    }
+}
+
+fn compare_types(name: &str, kind: &Kind, written: Kind, pending: &mut Vec<MessageDescriptor>, findings: &mut Findings) {
+    let rule = if encoding(kind) != encoding(&written) {
+        if kind.as_message().and(written.as_message()).is_some() { "FIELD_NAMED_TYPE_CHANGED" } else { "FIELD_KIND_CHANGED" }
+    } else if range(kind).zip(range(&written)).is_some_and(|(ours, theirs)| ours.start() > theirs.start() || ours.end() < theirs.end()) {
+        "FIELD_RANGE_NARROWED"
+    } else {
+        return pending.extend(written.as_message().cloned());
+    };
+    findings.add(name, rule, format_args!("the field is {kind:?} for the reader and {written:?} for the writer; use a new number"));
+}
+
+/// The values of an integer type. A reader silently turns any other number into one of them.
+fn range(kind: &Kind) -> Option<RangeInclusive<i128>> {
+    match kind {
+        Kind::Bool => Some(0..=1),
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 | Kind::Enum(_) => Some(i32::MIN.into()..=i32::MAX.into()),
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => Some(i64::MIN.into()..=i64::MAX.into()),
+        Kind::Uint32 | Kind::Fixed32 => Some(0..=u32::MAX.into()),
+        Kind::Uint64 | Kind::Fixed64 => Some(0..=u64::MAX.into()),
+        Kind::Float | Kind::Double | Kind::String | Kind::Bytes | Kind::Message(_) => None,
     }
 }
 

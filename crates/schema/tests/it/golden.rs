@@ -4,7 +4,14 @@ use milena_schema::{Definition, Format, Policy, Schema};
 use serde_json::Value;
 
 /// Confluent's faults: a text in the new schema, and the correct verdicts for BACKWARD and FORWARD.
-const CORRECTED: [(&str, bool, bool); 9] = [
+const CORRECTED: [(&str, bool, bool); 16] = [
+    ("message M { int64 a = 1; }", true, false),
+    ("message M { sint64 a = 1; }", true, false),
+    ("message M { sfixed32 a = 1; }", false, false),
+    ("message M { map<string,int64> a = 1; }", true, false),
+    ("message M { repeated int32 a = 1; }", true, false),
+    ("message M { repeated string a = 1; }", true, false),
+    ("message M { repeated M a = 1; }", true, false),
     (r#""scale":3"#, false, false),
     ("message M { oneof o { string a = 1; } }", false, false),
     (r#"{"type":"object","patternProperties":{"^a":{"type":"integer"}}}"#, false, false),
@@ -60,6 +67,7 @@ fn verdicts_are_confluents_except_for_its_faults() {
     for case in lines(include_str!("../golden/verdicts.jsonl")) {
         let [format, old, new] = ["type", "old", "new"].map(|name| case[name].as_str().unwrap());
         let corrected = CORRECTED.iter().find(|(text, ..)| new.contains(text)).map(|(_, backward, forward)| (*backward, *forward));
+        let corrected = corrected.filter(|_| case["backward"] != false || case["forward"] != false);
         let expected = corrected.unwrap_or_else(|| (case["backward"].as_bool().unwrap(), case["forward"].as_bool().unwrap()));
         let [old, new] = [old, new].map(|text| parse(format.parse().unwrap(), text));
         if (reads(&new, &old), reads(&old, &new)) != expected {
@@ -139,4 +147,51 @@ fn a_field_that_may_be_absent_cannot_become_required() {
         }
     }
     assert!(!reads(&message(3, "oneof o { int32 a = 1; }"), &message(3, "repeated int32 a = 1;")));
+}
+
+#[test]
+fn an_avro_change_that_alters_a_value_is_refused() {
+    let decimal = |precision: u8| format!(r#"{{"type":"bytes","logicalType":"decimal","precision":{precision},"scale":2}}"#);
+    let long = |logical: &str| format!(r#"{{"type":"long","logicalType":"{logical}"}}"#);
+    let record = |name: &str, fields: &str| format!(r#"{{"type":"record","name":"{name}","fields":[{fields}]}}"#);
+    let [a, b, aliased] = [r#"{"name":"a","type":"int"}"#, r#"{"name":"b","type":"int"}"#, r#"{"name":"a","aliases":["b"],"type":"int"}"#];
+    let plain = |name: &str| format!(r#""{name}""#);
+    for (old, new, rule) in [
+        (decimal(9), decimal(8), Some("DECIMAL_PRECISION_NARROWED")),
+        (decimal(8), decimal(9), None),
+        (decimal(9), plain("string"), Some("LOGICAL_TYPE_CHANGED")),
+        (plain("string"), decimal(9), Some("LOGICAL_TYPE_CHANGED")),
+        (decimal(9), plain("bytes"), None),
+        (long("timestamp-millis"), long("local-timestamp-millis"), Some("LOGICAL_TYPE_CHANGED")),
+        (plain("long"), long("timestamp-millis"), None),
+        (record("x.R", a), format!("[{},{}]", record("y.R", a), record("x.R", b)), Some("READER_FIELD_MISSING_DEFAULT_VALUE")),
+        (record("x.R", a), format!("[{},{}]", record("y.R", b), record("x.R", a)), None),
+        (record("R", &format!("{a},{b}")), record("R", aliased), Some("AMBIGUOUS_ALIAS")),
+        (record("R", b), record("R", aliased), None),
+    ] {
+        let findings = parse(Format::Avro, &new).incompatibilities(&parse(Format::Avro, &old), Policy::Strict);
+        assert_eq!(findings.first().map(|finding| finding.rule), rule, "{old} to {new}");
+    }
+}
+
+#[test]
+fn a_protobuf_change_that_loses_a_value_is_refused() {
+    let field = |field: &str| parse(Format::Protobuf, &format!(r#"syntax = "proto3"; enum E {{ A = 0; }} message M {{ {field} a = 1; }}"#));
+    let extension = |field: &str| {
+        parse(Format::Protobuf, &format!(r#"syntax = "proto2"; message M {{ extensions 1 to 9; }} extend M {{ {field} a = 1; }}"#))
+    };
+    for (narrow, wide) in [
+        (field("int32"), field("int64")),
+        (field("uint32"), field("int64")),
+        (field("sint32"), field("sint64")),
+        (field("bool"), field("E")),
+        (field("int32"), field("repeated int32")),
+        (field("string"), field("repeated string")),
+        (extension("optional int32"), extension("optional int64")),
+        (extension("optional string"), extension("repeated string")),
+    ] {
+        assert!(reads(&wide, &narrow) && !reads(&narrow, &wide), "{}", wide.text());
+    }
+    assert!(reads(&field("E"), &field("int32")) && reads(&field("int32"), &field("E")));
+    assert!(!reads(&field("uint64"), &field("int32")));
 }

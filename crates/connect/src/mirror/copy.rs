@@ -41,7 +41,7 @@ pub(super) struct Start<'a> {
     pub(super) copy_end: i64,
     pub(super) exactly_once: bool,
     /// Transforms may send the records to another topic than the copy.
-    pub(super) has_transforms: bool,
+    pub(super) may_route: bool,
 }
 
 /// Why a partition is copied from its start although it has a stored offset.
@@ -54,7 +54,7 @@ pub(super) enum Recreated {
 impl Start<'_> {
     pub(super) fn recreated(&self) -> Option<Recreated> {
         let differs = |name, current: Option<Uuid>| self.id(name).zip(current).is_some_and(|(stored, current)| stored != current);
-        if differs("target_topic_id", self.ids.target) && !self.has_transforms {
+        if differs("target_topic_id", self.ids.target) && !self.may_route {
             return Some(Recreated::Copy);
         }
         differs("topic_id", self.ids.source).then_some(Recreated::Source)
@@ -68,7 +68,7 @@ impl Start<'_> {
 
     /// Whether this is a first run, and the copy has records already.
     pub(super) fn is_first_append(&self) -> bool {
-        self.stored.is_none() && !self.has_transforms && (1..i64::MAX).contains(&self.copy_end)
+        self.stored.is_none() && !self.may_route && (1..i64::MAX).contains(&self.copy_end)
     }
 
     fn id(&self, name: &str) -> Option<Uuid> {
@@ -178,7 +178,7 @@ mod tests {
     const IDS: TopicIds = TopicIds { source: Some(Uuid([1; 16])), target: Some(Uuid([2; 16])) };
 
     fn start(stored: Option<&Json>, copy_end: usize) -> Start<'_> {
-        Start { stored, ids: IDS, copy_end: copy_end as i64, exactly_once: false, has_transforms: false }
+        Start { stored, ids: IDS, copy_end: copy_end as i64, exactly_once: false, may_route: false }
     }
 
     /// The source may be lost at any moment, so a group must then find every record after its offset that the copy has.

@@ -21,6 +21,8 @@ use crate::storage::offsets::OffsetStore;
 use crate::{Config, Data, Error, Key, Kind, Plugins, Predicate, Record, Result, Transform, Value};
 
 const PACKAGE: &str = "org.apache.kafka.connect.transforms";
+const REGEX_ROUTER: &str = "RegexRouter";
+const TIMESTAMP_ROUTER: &str = "TimestampRouter";
 /// The SQL sink's option for the fields that it omits.
 const SINK_EXCLUSIONS: &str = "field.exclude.list";
 const NULL_TO_DEFAULT: Key =
@@ -94,6 +96,17 @@ impl Chain {
         }
         Ok(Some(record))
     }
+}
+
+/// Whether the connector's transforms may change a record's topic. One that is not Kafka's counts as a router.
+pub(crate) fn may_route(config: &Config) -> bool {
+    let plugins = Plugins::builtin();
+    let keeps_topic = |alias: &str| {
+        let factory = config.get(&format!("transforms.{alias}.type")).and_then(|class| plugins.transform(class).ok());
+        let name = factory.and_then(|factory| factory.class.strip_prefix(PACKAGE)?.strip_prefix('.'));
+        name.is_some_and(|name| ![REGEX_ROUTER, TIMESTAMP_ROUTER].contains(&name))
+    };
+    !config.list("transforms").into_iter().all(keeps_topic)
 }
 
 /// For a transform that hides fields, the option that lists them.
@@ -203,8 +216,8 @@ pub(crate) fn register(plugins: &mut Plugins) {
     plugins.add_transform(&class("DropHeaders"), headers::DropHeaders::OPTIONS, headers::DropHeaders::new);
     plugins.add_transform(&class("InsertHeader"), headers::InsertHeader::OPTIONS, headers::InsertHeader::new);
     plugins.add_transform(&class("Filter"), &[], |_| Ok(routing::Filter));
-    plugins.add_transform(&class("RegexRouter"), routing::RegexRouter::OPTIONS, routing::RegexRouter::new);
-    plugins.add_transform(&class("TimestampRouter"), routing::TimestampRouter::OPTIONS, routing::TimestampRouter::new);
+    plugins.add_transform(&class(REGEX_ROUTER), routing::RegexRouter::OPTIONS, routing::RegexRouter::new);
+    plugins.add_transform(&class(TIMESTAMP_ROUTER), routing::TimestampRouter::OPTIONS, routing::TimestampRouter::new);
     plugins.add_transform(&class("ValueToKey"), routing::ValueToKey::OPTIONS, routing::ValueToKey::new);
     extract_topic::register(plugins);
     predicates::register(plugins);

@@ -162,13 +162,31 @@ async fn a_topic_that_is_recreated_under_a_running_mirror_is_copied_once() {
 
 #[tokio::test]
 async fn a_copy_that_is_deleted_under_a_running_mirror_is_filled_again() {
+    for transforms in ["", "A->B.transforms=h A->B.transforms.h.type=DropHeaders A->B.transforms.h.headers=secret"] {
+        let ((_first, a), (_second, b)) = (cluster(&[]).await, cluster(&[]).await);
+        let values = numbers(0..50);
+        produce(&a, "t", &values).await;
+        let _mirror = mirror(&a, &b, &format!("{QUIET} {transforms}")).await;
+        b.take("A.t", 0, 50).await;
+        delete(&b, "A.t").await;
+        assert_eq!(b.values("A.t", 50).await, values);
+    }
+}
+
+#[tokio::test]
+async fn routed_records_are_not_repeated_when_the_unused_copy_is_deleted() {
     let ((_first, a), (_second, b)) = (cluster(&[]).await, cluster(&[]).await);
-    let values = numbers(0..50);
-    produce(&a, "t", &values).await;
-    let _mirror = mirror(&a, &b, QUIET).await;
-    b.take("A.t", 0, 50).await;
+    let values = numbers(0..60);
+    let router = "A->B.transforms=r A->B.transforms.r.type=RegexRouter A->B.transforms.r.regex=A.t A->B.transforms.r.replacement=routed";
+    let options = format!("{QUIET} {router}");
+    produce(&a, "t", &values[..50]).await;
+    let first_run = mirror(&a, &b, &options).await;
+    b.take("routed", 0, 50).await;
+    first_run.stop().await;
     delete(&b, "A.t").await;
-    assert_eq!(b.values("A.t", 50).await, values);
+    produce(&a, "t", &values[50..]).await;
+    let _second_run = mirror(&a, &b, &options).await;
+    assert_eq!(b.values("routed", 60).await, values);
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ use crate::mirror::syncs::SyncWriter;
 use crate::runtime::gaps::{self, Gap};
 use crate::runtime::halts::{Halts, parse_partition};
 use crate::storage::topics;
-use crate::{Data, Error, ErrorKind, Header, Record, Result, Source, SourceBatch, SourceOffsets, TopicPartition};
+use crate::{Data, Error, ErrorKind, Header, Record, Result, Source, SourceBatch, SourceOffsets, TopicPartition, transform};
 
 /// How often the last copied record of each partition gets a sync.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -128,13 +128,14 @@ impl Task {
         let ends = timeout(LOOKUP_TIMEOUT, self.target.list_offsets(&remotes, OffsetSpec::Latest)).await;
         let mut ends = ends.ok().and_then(Result::ok).unwrap_or_default();
         let mut earlier_flows = EarlierFlows::default();
+        let may_route = transform::may_route(&self.flow.config);
         for (partition, remote) in partitions.into_iter().zip(remotes) {
             let start = Start {
                 stored: stored.get(&self.source_partition(&partition)),
                 ids: TopicIds { source: source_ids.get(partition.topic()).copied().flatten(), target: self.target_ids[remote.topic()] },
                 copy_end: ends.remove(&remote).and_then(Result::ok).flatten().map_or(i64::MAX, |end| end.offset),
                 exactly_once: self.exactly_once,
-                has_transforms: !self.flow.config.list("transforms").is_empty(),
+                may_route,
             };
             let reason = if start.has_history() && self.consumer.position(&partition).await? < start.copy_end {
                 Some("a cluster link has copied it, so the target has its history already; use `milena link reverse`")

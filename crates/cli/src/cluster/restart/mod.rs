@@ -8,23 +8,24 @@ mod command;
 mod progress;
 mod state;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use milena_admin::health::{ClusterView, NodeView, rejoin_obstacles};
+use milena_admin::health::{ClusterView, NodeView, poll, rejoin_obstacles};
 use milena_client::admin::{Admin, ConfigResource};
 use milena_os::clock::Clock;
 use milena_tools::StopSignals;
 
-use self::progress::{has_restarted, is_down};
+use self::progress::{has_restarted, is_down, is_seen_stopped};
 use self::state::{Pending, State};
 use super::obstacles::Accepted;
 use super::{Connection, count, leadership, waiting};
 
 const API_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time that a node without an incarnation is given to stop.
-const UNCONFIRMED_WAIT: Duration = Duration::from_secs(10);
+/// The only node of a cluster counts as stopped if it does not respond for this long. A longer retry could hide its restart.
+const OUTAGE_MIN: Duration = Duration::from_secs(1);
 /// nginx avoids a server for this long after it has refused a connection.
 const GATEWAY_WAIT: Duration = Duration::from_secs(10);
 const HTTP_LISTENERS: [&str; 2] = ["registry.listener", "http.proxy.listener"];
@@ -60,6 +61,9 @@ struct Restart<'a> {
     admin: Admin,
     state: State,
     timeout: Duration,
+    has_one_node: bool,
+    /// Polls while a node restarts.
+    watcher: Admin,
 }
 
 pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
@@ -74,7 +78,10 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let state = State::load(&arguments.state, &view.cluster_id, &arguments.command)?;
     state.describe_earlier_run().inspect(|notice| println!("{notice}"));
     let skipped = state.done.len();
-    let mut restart = Restart { arguments, admin, state, timeout: Duration::from_secs(arguments.timeout.into()) };
+    let timeout = Duration::from_secs(arguments.timeout.into());
+    let has_one_node = view.nodes.len() == 1;
+    let watcher = if has_one_node { arguments.connection.admin(OUTAGE_MIN)? } else { admin.clone() };
+    let mut restart = Restart { arguments, admin, state, timeout, has_one_node, watcher };
     if arguments.dry_run {
         return restart.print_plan(&view);
     }
@@ -113,7 +120,8 @@ impl Restart<'_> {
     /// The pending node of an earlier run, if its command does not have to run again.
     fn resumable(&self, view: &ClusterView) -> Option<Pending> {
         let pending = self.state.pending.clone().filter(|pending| self.is_wanted(pending.node))?;
-        let is_new_process = pending.incarnation.is_some() && has_restarted(&pending, view.nodes.get(&pending.node)?) == Some(true);
+        let is_known = pending.incarnation.is_some() || pending.has_stopped;
+        let is_new_process = is_known && has_restarted(&pending, view.nodes.get(&pending.node)?) == Some(true);
         // A command that succeeded may have queued a restart that is still to come.
         (pending.command_succeeded || is_new_process).then_some(pending)
     }
@@ -136,23 +144,40 @@ impl Restart<'_> {
     async fn restart_all(&mut self, view: &ClusterView) -> anyhow::Result<()> {
         if let Some(pending) = self.resumable(view) {
             println!("Resuming with node {}.", pending.node);
-            self.finish(&pending).await?;
+            self.finish(pending).await?;
         }
         while let Some((node, was_down)) = self.wait_for_next().await? {
             let words = self.command_for(&node)?;
-            let mut pending = Pending { node: node.id, was_down, incarnation: node.incarnation, command_succeeded: false };
+            let mut pending =
+                Pending { node: node.id, was_down, has_stopped: false, incarnation: node.incarnation, command_succeeded: false };
             self.state.set_pending(&pending)?;
             println!("Restarting node {}: {}", pending.node, words.join(" "));
-            command::run(&words, self.timeout).await?;
+            let timeout = self.timeout;
+            tokio::select! {
+                result = command::run(&words, timeout) => result?,
+                result = self.watch_for_stop(&mut pending) => match result? {},
+            }
             pending.command_succeeded = true;
             self.state.set_pending(&pending)?;
-            self.finish(&pending).await?;
+            self.finish(pending).await?;
             if node.broker.is_some() && !self.remaining(view).is_empty() && self.may_serve_http(node.id).await {
                 println!("Waiting {} s for gateways to use node {} again.", GATEWAY_WAIT.as_secs(), node.id);
                 Clock::Real.sleep(GATEWAY_WAIT).await;
             }
         }
         Ok(())
+    }
+
+    /// Only its absence proves the restart of a node without an incarnation, and the command may not end before the node is back.
+    async fn watch_for_stop(&mut self, pending: &mut Pending) -> anyhow::Result<Infallible> {
+        while pending.incarnation.is_none() && !pending.has_stopped {
+            pending.has_stopped = is_seen_stopped(&poll(&self.watcher).await, pending.node, self.has_one_node);
+            if pending.has_stopped {
+                self.state.set_pending(pending)?;
+            }
+            Clock::Real.sleep(waiting::POLL).await;
+        }
+        std::future::pending().await
     }
 
     /// Also true if the broker's options cannot be read.
@@ -175,13 +200,14 @@ impl Restart<'_> {
         .await
     }
 
-    async fn finish(&mut self, pending: &Pending) -> anyhow::Result<()> {
-        let (id, mut unconfirmed_since) = (pending.node, None);
+    async fn finish(&mut self, mut pending: Pending) -> anyhow::Result<()> {
+        let id = pending.node;
         let rejoined = |view: &ClusterView| {
+            pending.has_stopped |= is_seen_stopped(view, id, self.has_one_node);
             let node = view.nodes.get(&id);
-            match node.map(|node| (has_restarted(pending, node), is_down(node))) {
+            match node.map(|node| (has_restarted(&pending, node), is_down(node))) {
                 Some((Some(false), _)) => return Err(vec![format!("node {id} still runs the process from before the command")]),
-                Some((None, false)) => wait_unconfirmed(id, &mut unconfirmed_since)?,
+                Some((None, false)) => return Err(vec![format!("node {id} has not been seen to stop since the command")]),
                 Some((None, true)) => {
                     waiting::none_of_expected(&rejoin_obstacles(view, id))?;
                     return Err(vec![format!("node {id} does not respond")]);
@@ -197,13 +223,11 @@ impl Restart<'_> {
             waiting::none_of_expected(&rejoin_obstacles(view, id))?;
             Ok(node.and_then(|node| node.broker.as_ref()).is_some_and(|broker| !broker.in_maintenance))
         };
-        // The margin keeps a short timeout from expiring during the fixed wait.
-        let timeout = if pending.incarnation.is_none() { self.timeout + UNCONFIRMED_WAIT } else { self.timeout };
-        let may_lead =
-            waiting::until(&self.admin, timeout, &format!("node {id} to restart and rejoin"), waiting::Links::Known, rejoined).await;
+        let goal = format!("node {id} to restart and rejoin");
+        let may_lead = waiting::until(&self.watcher, self.timeout, &goal, waiting::Links::Known, rejoined).await;
         if may_lead.is_err() {
             // The next run repeats the command, unless the node has restarted by then.
-            self.state.set_pending(&Pending { command_succeeded: false, ..pending.clone() })?;
+            self.state.set_pending(&Pending { command_succeeded: false, ..pending })?;
         }
         if may_lead? && let Err(error) = leadership::elect_preferred(&self.admin, id).await {
             eprintln!("milena: warning: {error}");
@@ -212,14 +236,4 @@ impl Restart<'_> {
         println!("Node {id} has rejoined.");
         Ok(())
     }
-}
-
-/// Passes once [`UNCONFIRMED_WAIT`] has elapsed since the first call.
-fn wait_unconfirmed(id: i32, since: &mut Option<Duration>) -> waiting::Check<()> {
-    let (now, seconds) = (Clock::Real.monotonic(), UNCONFIRMED_WAIT.as_secs());
-    let since = *since.get_or_insert_with(|| {
-        eprintln!("milena: warning: node {id} reported no incarnation before or after the command, so its restart cannot be confirmed");
-        now
-    });
-    if now - since >= UNCONFIRMED_WAIT { Ok(()) } else { Err(vec![format!("node {id} is given {seconds} s to stop")]) }
 }

@@ -12,6 +12,16 @@ pub(super) fn is_down(node: &NodeView) -> bool {
     }
 }
 
+/// Whether `view` shows that the node has stopped. A probe that has only run out of time does not show that.
+///
+/// Kafka omits a stopped broker, and a cluster whose only node has stopped gives no view at all.
+pub(super) fn is_seen_stopped(view: &ClusterView, id: i32, is_only_node: bool) -> bool {
+    match view.nodes.get(&id) {
+        Some(node) => is_down(node) && node.broker.as_ref().is_none_or(|broker| broker.is_fenced || !broker.has_timed_out),
+        None => is_only_node || !view.nodes.is_empty() && view.quorum.is_some(),
+    }
+}
+
 /// The `wanted` nodes in the order of their restarts. The `pending` node precedes the other running ones, because the command of an
 /// interrupted run may still stop it.
 pub(super) fn order(view: &ClusterView, wanted: impl Fn(i32) -> bool, pending: Option<i32>) -> Vec<&NodeView> {
@@ -27,7 +37,7 @@ pub(super) fn order(view: &ClusterView, wanted: impl Fn(i32) -> bool, pending: O
 pub(super) fn has_restarted(pending: &Pending, node: &NodeView) -> Option<bool> {
     match (&pending.incarnation, &node.incarnation) {
         (Some(before), Some(now)) => Some(before != now),
-        _ => (pending.was_down && !is_down(node)).then_some(true),
+        _ => ((pending.was_down || pending.has_stopped) && !is_down(node)).then_some(true),
     }
 }
 
@@ -60,9 +70,21 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_or_missing_answer_does_not_show_a_stop() {
+        let mut view = view();
+        assert_eq!([2, 3, 5].map(|id| is_seen_stopped(&view, id, false)), [false, true, true]);
+        let broker = view.node(3).broker.get_or_insert_default();
+        broker.is_fenced = false;
+        broker.has_timed_out = true;
+        assert!(!is_seen_stopped(&view, 3, false));
+        assert_eq!([false, true].map(|is_only_node| is_seen_stopped(&ClusterView::default(), 1, is_only_node)), [false, true]);
+    }
+
+    #[test]
     fn only_a_new_incarnation_or_a_return_proves_a_restart() {
         let check = |node, incarnation: Option<&str>, was_down| {
-            let pending = Pending { node, incarnation: incarnation.map(str::to_owned), was_down, command_succeeded: true };
+            let pending =
+                Pending { node, incarnation: incarnation.map(str::to_owned), was_down, has_stopped: false, command_succeeded: true };
             has_restarted(&pending, &view().nodes[&node])
         };
         assert_eq!([check(2, Some("first"), false), check(2, Some("earlier"), false)], [Some(false), Some(true)]);

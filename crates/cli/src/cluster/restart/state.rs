@@ -30,6 +30,9 @@ pub(super) struct Pending {
     /// Before the command ran. `None` if the node was down or reported none.
     pub(super) incarnation: Option<String>,
     pub(super) was_down: bool,
+    /// The node has been seen down since the command began.
+    #[serde(default)]
+    pub(super) has_stopped: bool,
     pub(super) command_succeeded: bool,
 }
 
@@ -95,7 +98,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (path, command) = (directory.path().join("state.json"), ["restart".to_owned()]);
         let mut state = State::load(&path, "one", &command).unwrap();
-        state.set_pending(&Pending { node: 2, incarnation: None, was_down: false, command_succeeded: true }).unwrap();
+        state.set_pending(&Pending { node: 2, incarnation: None, was_down: false, has_stopped: false, command_succeeded: true }).unwrap();
         state.finish_pending().unwrap();
         assert_eq!(State::load(&path, "one", &command).unwrap().done, [2]);
         let notice = state.describe_earlier_run().unwrap();

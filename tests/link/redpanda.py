@@ -6,6 +6,8 @@ import time
 from clusters import HERE, Site, properties, until
 from emulation import ADDED_IN_25_2, HIDDEN, Redpanda, deletion_record, schema_record, start_registry
 from regions import Region, schema
+from rig import reference_kafka
+from sources import AUTHORIZER
 
 DAY_MS = 86_400_000
 UNLIMITED = 2**63 - 1
@@ -18,6 +20,12 @@ def backfill() -> list[dict[str, object]]:
 
 def count(site: Site, topic: str, region: Region) -> int:
     return len(site.tool("consume", topic, "--to-end", *region.at).split())
+
+
+def wait_for_retention(site: Site, region: Region) -> None:
+    site.tool("topics", "create", "brief", "--config", "retention.ms=1000", *region.at)
+    site.tool("produce", "brief", *region.at, text="1\n")
+    until("the expiry", lambda: count(site, "brief", region) == 0)
 
 
 def from_redpanda(site: Site) -> None:
@@ -58,14 +66,11 @@ def from_redpanda(site: Site) -> None:
     assert refusal.count("[options]") == 1 and "schema.id.validation" in refusal, refusal
     del source.overrides["orders"]["redpanda.value.schema.id.validation"]
     preview = site.tool("link", "promote", "old", "--dry-run", "--fence-source", *target.at)
-    assert "older than retention.ms: readings; the end of the link pauses" in preview, preview
     assert "whether the source enforces the fence" in preview, preview
     result = site.tool("link", "promote", "old", "--fence-source", *target.at)
-    assert "readings; the end of the link pauses" in result and "whether the source enforces the fence" in result, result
-    paused_until = int(re.findall(r"paused\.until\.ms=(\d+)", target.options("readings"))[0])
-    assert abs(paused_until - time.time() * 1000 - 7 * DAY_MS) < 600_000 and "paused" not in target.options("orders")
-    until("retention to wait", lambda: "retention is paused" in site.tool("cluster", "status", *target.at, succeeds=None))
-    assert count(site, "readings", target) == 2
+    assert "whether the source enforces the fence" in result and "pauses" not in result, result
+    wait_for_retention(site, target)
+    assert count(site, "readings", target) == 2 and "paused" not in target.options("readings")
 
     url = start_registry(site, "imported-value", [schema("id"), schema("id", "more")])
     empty = Region(site, "empty", 1)
@@ -104,24 +109,28 @@ def mirrored(site: Site, source: Redpanda, target: Region) -> None:
 
 
 def expired_copies(site: Site) -> None:
-    """A failover pauses retention on three nodes only for Redpanda, whose roles are obstacles, and which here enforces its ACLs."""
+    """A failover to three nodes keeps a backfill. Redpanda's roles are obstacles, and it here enforces its ACLs."""
     open_to_all = {"super.users": "User:nobody", "allow.everyone.if.no.acl.found": "true"}
-    redpanda, kafka = Redpanda(site, open_to_all), Region(site, "kafka", 1, options={"log.initial.task.delay.ms": 3_600_000})
-    target = Region(site, "target", 3, options=EAGER_RETENTION)
+    redpanda, other = Redpanda(site, open_to_all), Region(site, "other", 1, options={"log.initial.task.delay.ms": 3_600_000})
+    target = Region(site, "target", 3, options=EAGER_RETENTION | AUTHORIZER | open_to_all)
     redpanda.create("readings")
     redpanda.write("readings", *backfill())
-    for principal in ("User:*", "RedpandaRole:readers"):
-        grant = ["--operation", "Read", "--operation", "DescribeConfigs", "--topic", "readings"]
-        site.tool("acls", "--add", "--allow-principal", principal, *grant, *redpanda.at)
-    site.tool("topics", "create", "old", *kafka.at)
-    site.tool("produce", "old", "--input", "json", *kafka.at, text='{"value": "1", "timestamp": 1000}\n')
-    for name, address in ("redpanda", redpanda.address), ("kafka", kafka.wan.bootstrap):
+    # Milena's tool refuses a role, because it matches no client here.
+    grant = ["--allow-principal", "User:*", "--allow-principal", "RedpandaRole:readers", "--operation", "Read", "--operation", "DescribeConfigs"]
+    arguments = ["--bootstrap-server", redpanda.cluster.bootstrap, "--add", *grant, "--topic", "readings"]
+    subprocess.run(reference_kafka.java("org.apache.kafka.tools.AclCommand", *arguments), check=True, capture_output=True)
+    for topic, retention_ms in ("old", 7 * DAY_MS), ("overdue", 20_000):
+        site.tool("topics", "create", topic, "--config", f"retention.ms={retention_ms}", *other.at)
+        site.tool("produce", topic, "--input", "json", *other.at, text='{"value": "1", "timestamp": 1000}\n')
+    for name, address in ("redpanda", redpanda.address), ("other", other.wan.bootstrap):
         site.tool("link", "create", name, "--source-bootstrap-server", address, *target.at)
         site.caught_up(target.cluster.bootstrap, name)
     preview = site.tool("link", "promote", "redpanda", "--dry-run", "--fence-source", *target.at, succeeds=False)
     assert "each member of the role" in preview and "enforces the fence" not in preview, preview
-    for name, expected, done in ("redpanda", "pauses each", "is paused"), ("kafka", "retention deletes them", "now deletes them"):
-        assert expected in site.tool("link", "failover", name, "--dry-run", *target.at)
-        assert done in (result := site.tool("link", "failover", name, *target.at)), result
-    until("the expiry", lambda: count(site, "old", target) == 0)
-    assert count(site, "readings", target) == 2
+    note = "older than retention.ms: overdue; the end of the link pauses"
+    until("the overdue records", lambda: note in site.tool("link", "failover", "other", "--dry-run", *target.at))
+    assert "pauses" not in (result := site.tool("link", "failover", "redpanda", *target.at)), result
+    assert note in (result := site.tool("link", "failover", "other", *target.at)), result
+    wait_for_retention(site, target)
+    assert [count(site, topic, target) for topic in ("readings", "old", "overdue")] == [2, 1, 1]
+    until("the end of the pause", lambda: count(site, "overdue", target) == 0)

@@ -89,7 +89,7 @@ fields! {
     PIPELINED_START: "Fetch response to a follower, per partition", 10_001, "The offset from which pipelined records were read";
     COMPACTED_TO: "Fetch response to a follower, per partition", 10_002, "The end of the leader's compaction";
     COMPACTED_EPOCHS: "Fetch response to a follower, per partition", 10_003, "The leader epochs that begin in the compacted records, in the format of `leader-epoch-checkpoint`";
-    ARRIVED_AT: "Fetch response to a follower, per partition", 10_004, "When the records arrived, if that was later than their timestamps";
+    ARRIVED_AT: "Fetch response to a follower or a link, per partition", 10_004, "When the records arrived, if that was later than their timestamps";
     MARKED_TOPIC: "WriteTxnMarkers, per topic", 10_000, "The topic's ID";
     REUSED_FROM: "ReadShareGroupState, per partition", 10_000, "The earlier use of a group's name";
     ADDED_AT: "A partition in the metadata log", 10_000, "When the partition was added to an existing topic";

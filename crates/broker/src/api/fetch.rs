@@ -65,6 +65,7 @@ use super::limits;
 use super::spare::{Roomy, Spare};
 use crate::api::context::Broker;
 use crate::api::reply::ReplyHead;
+use crate::link;
 use crate::observability::client_table;
 use crate::observability::metrics::racks::Proximity;
 use crate::replica::cold_reads::Searching;
@@ -161,6 +162,8 @@ pub(crate) struct PendingFetch {
     error: Option<ErrorCode>,
     isolation: Option<Isolation>,
     follower: Option<Follower>,
+    /// The consumer is a link of another cluster.
+    is_link: bool,
     proximity: Proximity,
     idle: Option<Box<IdlePartitions>>,
     max_bytes: u64,
@@ -324,6 +327,7 @@ pub(crate) fn begin(
     } else if replica_id(&request) >= 0 {
         deny_all(broker, &mut pending);
     } else {
+        pending.is_link = reply.version >= 12 && client.id == link::source::CLIENT_ID.as_bytes();
         list_for_consumer(broker, now, SessionEpoch(request.session_epoch), &mut pending);
         deny_unreadable(broker, caller, peer, &mut pending);
         note_topics_read(broker, caller, &pending.items);

@@ -34,6 +34,7 @@ use crate::replica::partition::following::Response;
 use crate::replica::partition::linked::LinkReadiness;
 use crate::replica::partition::turn::Turns;
 use crate::replication::session::Session;
+use crate::replication::slots::arrival_in;
 use crate::runtime::waiters::{Registration, Signal};
 
 /// Kafka 2.1's. It has the current leader epoch and allows zstd.
@@ -279,7 +280,7 @@ impl Fetcher {
                 if data.error_code == ErrorCode::OffsetOutOfRange.code() {
                     (slot.sent, slot.source_end) = (None, None);
                     out_of_range.push((key, sent));
-                } else if let Err(problem) = slot.append(&self.replicas, (sent, data, frame), (&self.registration, &mut self.turns)) {
+                } else if let Err(problem) = slot.append(&self.shared, (sent, data, frame), (&self.registration, &mut self.turns)) {
                     slot.fail(&self.shared, problem);
                 }
             }
@@ -373,18 +374,20 @@ impl Slot {
 
     fn append(
         &mut self,
-        replicas: &Replicas,
+        shared: &Shared,
         (sent, data, frame): (CopyPosition, &PartitionData, &[u8]),
         (registration, turns): (&Registration, &mut Turns),
     ) -> Result<(), Problem> {
         check(data.error_code)?;
+        let replicas = &shared.environment.replicas;
         let bytes: &[u8] = if let Records::Bytes(bytes) = &data.records { bytes } else { &[] };
         let records = Fetched::verify(bytes, sent.leader_epoch)
             .map_err(|error| Problem::lasting(format!("the source sent invalid data: {error}")))?;
         // A throttled Kafka may leave the offsets unset.
         self.source_start = self.source_start.max(Offset(data.log_start_offset));
-        let response =
-            Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: self.source_start, arrived: None };
+        // Redpanda counts retention from a record's arrival, and does not report that time.
+        let arrived = if platform_of(&shared.link) == Platform::Redpanda { Some(replicas.node.now().wall) } else { arrival_in(data) };
+        let response = Response { records, frame, high_watermark: Offset(data.high_watermark), log_start: self.source_start, arrived };
         if self.partition.append_linked(replicas, (replicas.node.now(), registration.waiter()), (sent, response), turns).map_err(stopped)? {
             replicas.node.metrics.link_fetched_bytes.add(bytes.len() as u64);
             (self.previous_end, self.source_end) = (sent.end, Some(response.high_watermark));

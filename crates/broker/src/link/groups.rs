@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_engine::link::offsets::{SourcePosition, copied_position};
 use milena_engine::metadata::links::{Link, LinkState, LinkStep, LinkedTopic};
-use milena_engine::types::{BrokerId, PartitionIndex};
+use milena_engine::types::{BrokerId, Monotonic, PartitionIndex};
 use milena_reports::link::{Finding, FindingKind};
 use milena_support::CollectByInsert;
 
@@ -42,6 +42,8 @@ pub(super) struct Groups {
     /// The last count of deletions that each broker here has reported.
     deletions: BTreeMap<BrokerId, u64>,
     held_back: HeldBack,
+    /// When the conflicts may be sent again, after the controller has refused them.
+    pub(super) note_conflicts_at: Monotonic,
 }
 
 impl Groups {
@@ -52,12 +54,14 @@ impl Groups {
         }
     }
 
-    fn add_history(&self, copy: &mut GroupCopy) {
+    /// `conflicts` has the stored ones, which an earlier driver may have found.
+    fn add_history(&self, copy: &mut GroupCopy, conflicts: &BTreeSet<([u8; 16], &str)>) {
         let sent = self.sent.get(&copy.group).map_or(&[][..], Vec::as_slice);
         for offset in &mut copy.offsets {
             let place = sent.binary_search_by_key(&(offset.topic_id, offset.partition), |it| (it.topic_id, it.partition));
             let Ok(place) = place else {
-                offset.goes_on_in_source = self.settled_topics.contains(&offset.topic_id);
+                offset.goes_on_in_source =
+                    self.settled_topics.contains(&offset.topic_id) || conflicts.contains(&(offset.topic_id, &copy.group));
                 continue;
             };
             offset.previous = Some(sent[place].offset);
@@ -133,6 +137,7 @@ impl Driver {
             plan.findings.extend(behind.map(|message| Finding::new(FindingKind::Pending, message)));
         }
         self.import_groups(link, &mut plan, depth).await;
+        Box::pin(self.store_conflicts(link)).await;
         self.groups.is_settled = plan.incomplete.is_empty() && plan.findings.iter().all(|finding| !finding.kind.is_temporary());
         if self.groups.is_settled {
             self.memory.groups = Some(Check::of(began_at, &plan.findings, FindingKind::Groups));
@@ -205,11 +210,13 @@ impl Driver {
         plan.copies.retain(|group, copy| depth == Depth::Full || is_newly_held(group) || self.groups.copied.get(group) != Some(copy));
         plan.copies.keys().for_each(|group| drop(self.groups.copied.remove(group)));
         let mut copies: BTreeMap<String, GroupCopy> = plan.copies.clone();
-        copies.values_mut().for_each(|copy| self.groups.add_history(copy));
+        let topics = image.linked_topics(&link.name);
+        let conflicts = topics.iter().flat_map(|linked| linked.conflicts().map(|group| (linked.topic.id.0, group))).collect_by_insert();
+        copies.values_mut().for_each(|copy| self.groups.add_history(copy, &conflicts));
         for (group, result) in self.nodes.import(link, (OFFSETS_TOPIC, copies.clone()), Action::CopyGroups).await {
             if let Some(mut sent) = copies.remove(&group).filter(|_| !matches!(result, Imported::Failed(_))) {
                 // A conflict is remembered until the group's own offset is deleted.
-                let has_conflict = matches!(result, Imported::Moved { is_behind: true, .. });
+                let has_conflict = !sent.is_share && matches!(result, Imported::Moved { is_behind: true, .. });
                 sent.offsets.iter_mut().for_each(|offset| offset.goes_on_in_source &= has_conflict);
                 self.groups.sent.insert(group.clone(), sent.offsets);
                 self.memory.groups_ahead.remove(&group);

@@ -6,9 +6,10 @@
 //! Not here: the decisions of the controller (`engine/metadata/links`), of the driver (`engine/link`) and of a copy (`engine/replica/link`).
 //!
 //! Reading order: this file, `source`, `lookup`, `copier`, `fetcher`, `observations`; then `nodes`, `driver`, `survey`, `integrity`,
-//! `settings`, `users`, `source_groups`, `groups`, `transactions`, `losses`, `overdue`, `fence`, `cutover`, `commands`.
+//! `settings`, `users`, `source_groups`, `groups`, `conflicts`, `transactions`, `losses`, `overdue`, `fence`, `cutover`, `commands`.
 
 pub(crate) mod commands;
+mod conflicts;
 mod copier;
 mod cutover;
 mod driver;
@@ -24,7 +25,7 @@ pub(crate) mod nodes;
 pub(crate) mod observations;
 mod overdue;
 mod settings;
-mod source;
+pub(crate) mod source;
 mod source_groups;
 mod survey;
 mod transactions;

@@ -1,6 +1,6 @@
-//! Finds the copies whose records have already expired by their timestamps.
+//! Finds the copies whose records have already expired.
 //!
-//! The source may count from their arrival, or may have been down. So the end of the link counts as their arrival: it pauses the topic's
+//! The source may have been down, or may not have reported their arrival. So the end of the link counts as their arrival: it pauses the topic's
 //! retention for its `retention.ms`.
 
 use std::collections::BTreeMap;

@@ -29,7 +29,8 @@ use crate::runtime::peer::{Address, Peer, PeerError};
 use crate::runtime::resolver::Resolver;
 use crate::runtime::security::Dialer;
 
-const CLIENT_ID: &str = "milena-link";
+/// A Milena source tells this client when its records arrived.
+pub(crate) const CLIENT_ID: &str = "milena-link";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Long enough for the C library to give up on a silent name server, and to ask the next one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);

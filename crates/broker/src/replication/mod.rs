@@ -19,7 +19,7 @@ mod route;
 mod route_health;
 pub(crate) mod session;
 mod silence;
-mod slots;
+pub(crate) mod slots;
 mod truncation;
 
 use std::collections::BTreeMap;

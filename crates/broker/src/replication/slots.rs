@@ -410,7 +410,7 @@ fn compaction_in(data: &PartitionData) -> Option<Offset> {
     Some(Offset(i64::from_be_bytes(extensions::COMPACTED_TO.find(&data.unknown_tagged_fields)?[..].try_into().ok()?)))
 }
 
-fn arrival_in(data: &PartitionData) -> Option<Timestamp> {
+pub(crate) fn arrival_in(data: &PartitionData) -> Option<Timestamp> {
     Some(Timestamp(i64::from_be_bytes(extensions::ARRIVED_AT.find(&data.unknown_tagged_fields)?[..].try_into().ok()?)))
 }
 

@@ -14,7 +14,7 @@ use milena_config::topic_config::{Overrides, is_majority};
 use milena_config::{tiering, topic};
 
 use crate::metadata::features::{SUPPORTED, range_without};
-use crate::metadata::links::LINK_FEATURE;
+use crate::metadata::links::{LINK_FEATURE, notes_conflicts};
 use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, min_isr, protection};
 use crate::tier::TIER_FEATURE;
 use crate::types::BrokerId;
@@ -38,6 +38,8 @@ const fn established(feature: &'static str, level: i16, title: &'static str) -> 
 pub(super) const LINKS: Gate = established(LINK_FEATURE, 1, "cluster links");
 pub(super) const LINK_EXCLUSIONS: Gate = established(LINK_FEATURE, 2, "link exclusions");
 pub(super) const LINK_REPORTS: Gate = established(LINK_FEATURE, 3, "link reports");
+pub(super) const LINK_CONFLICTS: Gate =
+    Gate { feature: LINK_FEATURE, level: 4, title: "stored conflicts of links", first_use: Some(notes_conflicts) };
 pub(super) const TIERING: Gate = established(TIER_FEATURE, 1, "tiered storage");
 pub(super) const OWNER_EPOCHS: Gate = established(TIER_FEATURE, 2, "owner epochs");
 const PROTECTION: Gate = established("milena.protection.version", 1, "topic protection");
@@ -65,6 +67,7 @@ pub const GATES: &[Gate] = &[
     SUBNETS,
     MAJORITY,
     DEFAULT_MIN_ISR,
+    LINK_CONFLICTS,
 ];
 
 /// The features of the voters, as the active controller has just read them. `None` for a voter that did not respond.
@@ -209,6 +212,15 @@ mod tests {
     use crate::metadata::{AuditRequest, AuditStep, ConfigSetting, CreateTopic, DeleteTopics, TopicRef, acl_tests};
     use crate::types::{Now, TopicId};
 
+    /// Creates a link with the topic `a`, and returns the request for its `next` step.
+    fn link_step(metadata: &mut Metadata, next: LinkStep) -> Request {
+        let change = |step| Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step });
+        let topic = SourceTopic { name: "a".to_owned(), leader_epochs: vec![0], options: Some(Vec::new()), ..Default::default() };
+        step(metadata, change(LinkStep::Create { spec: Box::default(), connection: LinkConnection(String::new()) }));
+        step(metadata, change(LinkStep::CopyTopics(vec![topic])));
+        change(next)
+    }
+
     /// A cluster of broker 1 with the topic `t`, and the request that first uses `gate` in it.
     fn before_first_use(gate: Gate) -> (Metadata, Request) {
         let mut metadata = with_brokers(&[1]);
@@ -230,12 +242,9 @@ mod tests {
                 let step = LinkStep::Create { spec: Box::new(spec), connection: LinkConnection(String::new()) };
                 Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step })
             }
-            "link reports" => {
-                let change = |step| Request::Link(LinkChange { name: "east".to_owned(), generation: None, random: 1, step });
-                let topic = SourceTopic { name: "a".to_owned(), leader_epochs: vec![0], options: Some(Vec::new()), ..Default::default() };
-                step(&mut metadata, change(LinkStep::Create { spec: Box::default(), connection: LinkConnection(String::new()) }));
-                step(&mut metadata, change(LinkStep::CopyTopics(vec![topic])));
-                change(LinkStep::NoteStops([("a".to_owned(), "deleted".to_owned())].into()))
+            "link reports" => link_step(&mut metadata, LinkStep::NoteStops([("a".to_owned(), "deleted".to_owned())].into())),
+            "stored conflicts of links" => {
+                link_step(&mut metadata, LinkStep::NoteConflicts([("a".to_owned(), ["g".to_owned()].into())].into()))
             }
             "work queues" => {
                 let change = ConfigChange::Replace(vec![("share.work.queue.enable".to_owned(), "true".to_owned())]);

@@ -129,7 +129,7 @@ pub(super) fn report_compaction(partition: &Partition, want: Want, data: &mut Pa
     }
 }
 
-/// Tells a follower from when the retention of the records counts, if that is not from their timestamps.
+/// Tells a follower or a link from when the retention of the records counts, if that is not from their timestamps.
 pub(super) fn report_arrival(partition: &Partition, want: Want, data: &mut PartitionData) {
     if let Ok(Some(time)) = partition.look(|log, _| log.arrival_at(want.fetch_offset)) {
         data.unknown_tagged_fields.push(extensions::ARRIVED_AT.with(time.get().to_be_bytes().to_vec()));

@@ -173,9 +173,12 @@ fn fill(replicas: &Replicas, pending: &mut PendingFetch, scratch: &mut Scratch, 
                 data.unknown_tagged_fields.push(pipeline::start_field(item.want.fetch_offset));
             }
             replicas::report_compaction(partition, item.want, &mut data);
-            if answer.records_bytes > 0 {
-                replicas::report_arrival(partition, item.want, &mut data);
-            }
+        }
+        if answer.records_bytes > 0
+            && (pending.follower.is_some() || pending.is_link)
+            && let Ok(partition) = &item.place
+        {
+            replicas::report_arrival(partition, item.want, &mut data);
         }
         let in_session = pending.session.as_ref().and_then(|session| session.nth(nth)).map(|partition| &partition.topic);
         let (name, id) = match (&item.hosted, in_session.or(item.named.as_ref())) {

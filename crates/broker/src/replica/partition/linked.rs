@@ -66,7 +66,7 @@ impl Partition {
             return Ok(false);
         }
         if let Some(records) = response.records {
-            self.stage_copies(&mut state, (now, by), (records, response.frame), (&Epochs::default(), None), turns);
+            self.stage_copies(&mut state, (now, by), (records, response.frame), (&Epochs::default(), response.arrived), turns);
         }
         Ok(true)
     }

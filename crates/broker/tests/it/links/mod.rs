@@ -537,3 +537,25 @@ fn a_failover_leaves_no_offset_ahead_of_the_results_of_its_transaction() {
         assert_eq!(group_offset(&pair.target).await.0, 2);
     });
 }
+
+#[test]
+fn a_copy_keeps_a_backfill_for_as_long_as_its_source_would() {
+    simulate(36, async {
+        let quick = [("log.retention.check.interval.ms", "500"), ("log.initial.task.delay.ms", "100")];
+        let source = TestCluster::builder().combined(1).start().await;
+        let pair = Pair { source, target: TestCluster::builder().second_cluster().combined(1).options(&quick).start().await };
+        let Pair { source, target } = &pair;
+        for (topic, age_ms) in [("backfill", 200_000), ("live", 0)] {
+            source.create_topic(topic, 1, 1, &[("retention.ms", "300000")]).await;
+            call(source, &requests::produce(topic, batches::of_values(source.os().clock.now().0 - age_ms, &[b"value"])), 9).await;
+        }
+        crate::pause(Duration::from_secs(60)).await;
+        command(target, links::create(NAME, &source.bootstrap())).await.unwrap();
+        pair.until("the copies", |link| link.partitions.len() == 2 && is_caught_up(link)).await;
+        assert!(command(target, links::promote(NAME)).await.unwrap().is_finished());
+        for (seconds, expected) in [(200, 0), (60, ErrorCode::OffsetOutOfRange.code())] {
+            crate::pause(Duration::from_secs(seconds)).await;
+            assert_eq!([fetch(target, "backfill", 0).await.0, fetch(target, "live", 0).await.0], [expected; 2]);
+        }
+    });
+}

@@ -1,5 +1,7 @@
 //! Links whose selection changes, and migrations in several waves.
 
+use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
+
 use super::*;
 
 fn select(topics: Option<&str>, exclude: Option<&str>) -> LinkRequest {
@@ -112,6 +114,37 @@ fn a_group_that_was_rehearsed_here_and_goes_on_in_the_source_is_an_obstacle() {
         crate::pause(Duration::from_secs(40)).await;
         let link = command(target, links::promote(NAME)).await.unwrap();
         assert!(!link.is_finished() && has_finding(&link, FindingKind::Groups, "has gone on in the source"), "{link:?}");
+    });
+}
+
+#[test]
+fn the_conflict_of_a_rehearsed_group_outlasts_a_restart_and_a_split() {
+    simulate(35, async {
+        let mut pair = Pair::linked(&["a", "b"]).await;
+        heartbeat(&pair.source, -1).await;
+        commit(&pair.source, -1, 0).await;
+        pair.until("the group", |link| link.groups == 1).await;
+        commit(&pair.target, heartbeat(&pair.target, 0).await.1, 3).await;
+        heartbeat(&pair.target, -1).await;
+        commit(&pair.source, -1, 1).await;
+        let has_conflict = |link: &LinkStatus| has_finding(link, FindingKind::Groups, "has gone on in the source");
+        pair.until("the conflict", has_conflict).await;
+
+        pair.target.stop(TARGET).await;
+        pair.target.restart(TARGET).await;
+        pair.until("the conflict after the restart", has_conflict).await;
+        let target = &pair.target;
+        command(target, LinkRequest::Split { name: NAME.to_owned(), wave: "first".to_owned(), topics: "a".to_owned() }).await.unwrap();
+        crate::pause(Duration::from_secs(40)).await;
+        let link = command(target, links::promote("first")).await.unwrap();
+        assert!(!link.is_finished() && has_conflict(&link), "{link:?}");
+
+        let mut remedy = OffsetDeleteRequest { group_id: "g".to_owned(), topics: vec![Default::default()], ..Default::default() };
+        remedy.topics[0].name = "a".to_owned();
+        remedy.topics[0].partitions = vec![Default::default()];
+        assert_eq!(call(target, &remedy, 0).await.error_code, 0);
+        target.wait_for("the source's offset", async || (offset_in(target, "a").await == (0, 1)).then_some(())).await;
+        target.wait_for("the wave", async || command(target, links::promote("first")).await.ok().filter(LinkStatus::is_finished)).await;
     });
 }
 

@@ -32,14 +32,15 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::access::{SourceAccess, SourceAcl, SourceQuota};
+pub(super) use self::reports::notes_conflicts;
 pub use self::selection::Wave;
 pub use self::stored::LinkedTopic;
 pub(super) use self::topics::is_copied_option;
 pub use self::topics::{SourceOption, SourceTopic};
 use crate::types::Timestamp;
 
-/// The first link sets it to 1, after which a broker without links cannot register. The first exclusion sets it to 2, and the
-/// first stored stop or report of a failover to 3.
+/// The first link sets it to 1, after which a broker without links cannot register. The first exclusion sets it to 2, the
+/// first stored stop or report of a failover to 3, and the first stored conflict to 4.
 pub const LINK_FEATURE: &str = "milena.link.version";
 
 /// A link as the metadata holds it.
@@ -165,6 +166,8 @@ pub enum LinkStep {
     CompleteFailover,
     /// Replaces the causes, by topic name, for which the source's topic cannot be copied.
     NoteStops(BTreeMap<String, String>),
+    /// Replaces the groups, by topic name, that have used the copy and have committed in the source since.
+    NoteConflicts(BTreeMap<String, BTreeSet<String>>),
 }
 
 /// A fact about a copy that must outlive the broker that found it.
@@ -249,7 +252,6 @@ pub enum LinkError {
     DeletionDisabled,
     #[error("the producer IDs or leader epochs are exhausted")]
     Exhausted,
-    /// Only a controller of the previous release returns it.
     #[error("{0}")]
     Gate(String),
     #[error("topic `{0}` is protected from deletion; remove milena.protection.enable on the source, or fail over and remove it here")]

@@ -1,16 +1,38 @@
-//! Stores what a link must still report after its source and its driver are gone: the stopped topics, and the losses of a failover.
+//! Stores what a link must still report after its source and its driver are gone: the stopped topics, the conflicts of groups,
+//! and the losses of a failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Link;
-use super::stored::{self, REPORT, STOPPED, resource};
+use super::stored::{self, CONFLICT, REPORT, STOPPED, resource};
+use super::{Link, LinkChange, LinkError, LinkStep};
 use crate::metadata::configs::MAX_TEXT;
-use crate::metadata::gates::LINK_REPORTS;
-use crate::metadata::{Metadata, Record};
+use crate::metadata::gates::{LINK_CONFLICTS, LINK_REPORTS};
+use crate::metadata::{Metadata, Record, Request};
 
 const REPORT_BYTES_MAX: usize = 1 << 20;
 
+pub(in crate::metadata) fn notes_conflicts(request: &Request) -> bool {
+    matches!(request, Request::Link(LinkChange { step: LinkStep::NoteConflicts(_), .. }))
+}
+
 impl Metadata {
+    pub(super) fn note_conflicts(&self, link: &Link, groups: &BTreeMap<String, BTreeSet<String>>) -> Result<Vec<Record>, LinkError> {
+        let mut records = Vec::new();
+        for linked in self.image.linked_topics(&link.name) {
+            let resource = stored::topic_resource(linked.topic.id);
+            let mut values = self.image.configs(&resource).map(|values| stored::Values::clone(values)).unwrap_or_default();
+            values.retain(|key, _| !key.starts_with(CONFLICT));
+            let keys = groups.get(&*linked.topic.name).into_iter().flatten().map(|group| format!("{CONFLICT}{group}"));
+            values.extend(keys.filter(|key| key.len() <= MAX_TEXT).map(|key| (key, String::new())));
+            records.extend(stored::replace(&self.image, &resource, &values));
+        }
+        if records.is_empty() {
+            return Ok(records);
+        }
+        let level = self.open_gate(&self.image, LINK_CONFLICTS).map_err(|error| LinkError::Gate(error.to_string()))?;
+        Ok(level.into_iter().chain(records).collect())
+    }
+
     pub(super) fn note_stops(&self, link: &Link, causes: &BTreeMap<String, String>) -> Vec<Record> {
         let mut records = Vec::new();
         for linked in self.image.linked_topics(&link.name) {

@@ -9,7 +9,7 @@
 //! link-quotas/NAME       one key per copied quota
 //! link-acls/NAME         one key per ACL that was added here, covers no topic, and has been seen in the source
 //! link-report/NAME       the losses of its failover, in numbered pieces
-//! link-topic/HEX_ID      link, source.id, checkpoint, stopped, diverged.PARTITION, end.PARTITION, aborted.PARTITION
+//! link-topic/HEX_ID      link, source.id, checkpoint, stopped, conflict.GROUP, diverged.PARTITION, end.PARTITION, aborted.PARTITION
 //!                        once its link is deleted: `retired` (K5), and end.PARTITION after a failover
 //! ```
 
@@ -34,6 +34,7 @@ pub(super) const SHARED_ACLS: &str = "link-acls/";
 pub(super) const FENCES: &str = "link-fences";
 pub(super) const REPORT: &str = "link-report/";
 pub(super) const STOPPED: &str = "stopped";
+pub(super) const CONFLICT: &str = "conflict.";
 const TOPIC: &str = "link-topic/";
 pub(super) const PRODUCER_ID_FLOOR: &str = "producer.id.floor";
 /// A source may use the producer IDs below its value too.
@@ -73,6 +74,11 @@ impl LinkedTopic {
     /// Why the source's topic could not be copied when it was last seen.
     pub fn stop(&self) -> Option<&str> {
         self.values.get(STOPPED).map(String::as_str)
+    }
+
+    /// The groups that have used the copy, and have committed in the source since.
+    pub fn conflicts(&self) -> impl Iterator<Item = &str> {
+        self.values.keys().filter_map(|key| key.strip_prefix(CONFLICT))
     }
 
     pub fn checkpoint(&self) -> Option<CopyCheckpoint> {

@@ -112,7 +112,7 @@ def expired_copies(site: Site) -> None:
     """A failover to three nodes keeps a backfill. Redpanda's roles are obstacles, and it here enforces its ACLs."""
     open_to_all = {"super.users": "User:nobody", "allow.everyone.if.no.acl.found": "true"}
     redpanda, other = Redpanda(site, open_to_all), Region(site, "other", 1, options={"log.initial.task.delay.ms": 3_600_000})
-    target = Region(site, "target", 3, options=EAGER_RETENTION | AUTHORIZER | open_to_all)
+    target = Region(site, "target", 3, options=EAGER_RETENTION | AUTHORIZER)
     redpanda.create("readings")
     redpanda.write("readings", *backfill())
     # Milena's tool refuses a role, because it matches no client here.

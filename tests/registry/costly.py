@@ -13,7 +13,8 @@ from pathlib import Path
 
 from nodes import Node, Site, call, until
 
-CAP_MIB = 256
+# "Limits" in docs/reference/schemas.md: stored schemas, parsing, the two caches, patterns, request bodies and responses.
+GROWTH_MIB = 64 + (48 + 3 * 4) + (16 + 64) + 32 + 8 + 32
 CLIENTS = 100
 # It includes starting the tool, on a machine that the clients keep busy.
 MAX_PRODUCE_SECONDS = 10
@@ -105,6 +106,7 @@ def costly(site: Site) -> None:
         # The binary's own pages can be evicted.
         return (sizes["VmHWM"] - sizes["RssFile"]) >> 10
 
+    cap = peak() + GROWTH_MIB
     with ThreadPoolExecutor(CLIENTS + 1) as pool:
         producing = pool.submit(produce)
         try:
@@ -112,7 +114,7 @@ def costly(site: Site) -> None:
                 # The second version of a subject is compared with the first.
                 statuses = [register(f"{shape}{divisor}-value", shape, divisor, seed) for divisor in (1, 3, 15) for seed in (0, 1)]
                 print(f"  {shape}: {statuses}, {peak()} MiB", flush=True)
-                assert set(statuses) <= {200, 409, 422} and 200 in statuses and peak() <= CAP_MIB
+                assert set(statuses) <= {200, 409, 422} and 200 in statuses and peak() <= cap
             node.tool("topics create patterns15 -p 1 --config milena.value.payload.validation=true")
             prefix = call(node.rest, "GET", "/subjects/patterns15-value/versions/1")[1]["id"].to_bytes(5, "big").decode()
             node.tool("produce patterns15 --input json", json.dumps({"value": f'{prefix}"a"'}), "compiling the schema's patterns")
@@ -127,4 +129,4 @@ def costly(site: Site) -> None:
     print(f"  the slowest of {len(produce_seconds)} records took {max(produce_seconds):.1f} s")
     # A request that waits too long for its turn gets 429 or 50002, or its connection is closed while it still sends.
     assert outcomes.keys() <= {200, 422, 429, 50002, 0} and outcomes[200]
-    assert peak() <= CAP_MIB and max(produce_seconds) <= MAX_PRODUCE_SECONDS
+    assert peak() <= cap and max(produce_seconds) <= MAX_PRODUCE_SECONDS

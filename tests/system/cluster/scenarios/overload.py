@@ -44,7 +44,8 @@ def retrying_storm(context: Context) -> None:
 def cold_consumers(context: Context) -> None:
     ratio = events.read_backlog(context, 16, 512)
     print(f"  {ratio:.2f} bytes read for each byte delivered")
-    check(ratio < 1.3, "pages left the page cache before they were sent")
+    # "Reading a backlog" in docs/reference/limits.md promises that more than half of the pages are sent.
+    check(ratio < 2, "most pages left the page cache before they were sent")
 
 
 def oversized_group(context: Context) -> None:

@@ -241,7 +241,8 @@ impl StreamsConfig {
 
     /// `milena.abandon.topics`: lets the instance go on without the records of `topic` that it cannot use: those of an internal topic that
     /// the topology no longer reads, and those that the topic has lost, including the compacted tombstones of a table's input, and the
-    /// rows of a table that are in the wrong partition. It takes the full name, and does not delete the topic.
+    /// records of an input that are in the wrong partition. It also accepts an input that was deleted and created again. It takes the
+    /// full name, and does not delete the topic.
     pub fn abandon_topic(mut self, topic: impl Into<String>) -> Self {
         self.abandoned_topics.push(topic.into());
         self

@@ -20,14 +20,21 @@ use crate::{Codec, CodecContext, Plain, Result, TopicCodec};
 pub struct Consumed<K, V> {
     keys: Arc<dyn TopicCodec<K>>,
     values: Arc<dyn TopicCodec<V>>,
-    has_key_codec: bool,
+    key_format: KeyFormat,
     timestamps: Option<Timestamps<K, V>>,
+}
+
+#[derive(Clone, Copy)]
+struct KeyFormat {
+    has_codec: bool,
+    partitioning_length: fn(&[u8]) -> usize,
 }
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Decodes with `keys` and `values`. [`Plain`] stands for a type's own [`Codec`].
     pub fn new<C: TopicCodec<K>>(keys: C, values: impl TopicCodec<V>) -> Self {
-        Self { keys: Arc::new(keys), values: Arc::new(values), has_key_codec: TypeId::of::<C>() != TypeId::of::<Plain>(), timestamps: None }
+        let key_format = KeyFormat { has_codec: TypeId::of::<C>() != TypeId::of::<Plain>(), partitioning_length: C::partitioning_length };
+        Self { keys: Arc::new(keys), values: Arc::new(values), key_format, timestamps: None }
     }
 
     /// Takes the event time from the key and value, like [`StreamsBuilder::stream_with_timestamps`]. A deletion in a table keeps its
@@ -43,7 +50,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
 
     /// The same codecs for a table, which takes nulls without decoding them.
     fn nullable(&self) -> Consumed<Option<K>, Option<V>> {
-        Consumed { has_key_codec: self.has_key_codec, ..Consumed::new(Nullable(self.keys.clone()), Nullable(self.values.clone())) }
+        Consumed { key_format: self.key_format, ..Consumed::new(Nullable(self.keys.clone()), Nullable(self.values.clone())) }
     }
 }
 
@@ -66,18 +73,19 @@ impl StreamsBuilder {
         topics: impl IntoIterator<Item = impl AsRef<str>>,
         consumed: Consumed<K, V>,
     ) -> KStream<K, V> {
-        let has_key_codec = consumed.has_key_codec;
+        let key_format = consumed.key_format;
         let read: Reader<K, V> = Arc::new(move |topic, record| {
             let (key, value) = consumed.decode(topic, record)?;
             let time = consumed.timestamps.as_ref().map_or(record.timestamp, |timestamp| timestamp(&key, &value));
             Ok((key, value, time))
         });
-        self.sources(topics, &|topic| self.codec_source(topic, read.clone(), has_key_codec))
+        self.sources(topics, &|topic| self.codec_source(topic, read.clone(), key_format))
     }
 
     /// Like [`table`](Self::table), with the codecs and the event time of `consumed`. The codecs are not called for nulls.
     pub fn table_from<K: Codec, V: Codec>(&self, topic: &str, consumed: Consumed<K, V>, store: impl Into<Materialized>) -> KTable<K, V> {
-        let (nullable, has_key_codec) = (consumed.nullable(), consumed.has_key_codec);
+        let nullable = consumed.nullable();
+        let key_format = consumed.key_format;
         let normalize = normalizer(&consumed);
         let read: Reader<Option<K>, Option<V>> = Arc::new(move |topic, record| {
             let (key, value) = nullable.decode(topic, record)?;
@@ -87,7 +95,7 @@ impl StreamsBuilder {
             };
             Ok((key, value, time))
         });
-        table_of(&self.codec_source(topic, read, has_key_codec), store.into(), normalize)
+        table_of(&self.codec_source(topic, read, key_format), store.into(), normalize)
     }
 
     /// Like [`global_table`](Self::global_table), with the codecs of `consumed`. They are not called for nulls.
@@ -129,11 +137,15 @@ impl StreamsBuilder {
         });
     }
 
-    fn codec_source<K: Clone + 'static, V: Clone + 'static>(&self, topic: &str, read: Reader<K, V>, has_key_codec: bool) -> Stream {
-        let stream = self.0.source(topic, Arc::new(move || Box::new(CodecSource { read: read.clone(), decoded: None })));
+    fn codec_source<K: Clone + 'static, V: Clone + 'static>(&self, topic: &str, read: Reader<K, V>, key_format: KeyFormat) -> Stream {
+        let stream = self.0.source(
+            topic,
+            key_format.partitioning_length,
+            Arc::new(move || Box::new(CodecSource { read: read.clone(), decoded: None })),
+        );
         let mut graph = lock(&self.0.0);
         let topic = graph.topic(topic, TopicKind::External);
-        graph.topics[topic].has_key_codec = has_key_codec;
+        graph.topics[topic].has_key_codec = key_format.has_codec;
         stream
     }
 }

@@ -60,12 +60,12 @@ impl StreamsBuilder {
 
     /// Reads `topic`, with each record's timestamp as its event time. A topology can read a topic only once.
     pub fn stream<K: Codec, V: Codec>(&self, topic: &str) -> KStream<K, V> {
-        KStream::new(self.0.source(topic, typed::source::<K, V>(None)))
+        KStream::new(self.0.source(topic, K::partitioning_length, typed::source::<K, V>(None)))
     }
 
     /// Reads several `topics` as one stream, in event-time order. Before a join or an aggregation, they need the same partition count.
     pub fn stream_all<K: Codec, V: Codec>(&self, topics: impl IntoIterator<Item = impl AsRef<str>>) -> KStream<K, V> {
-        self.sources(topics, &|topic| self.0.source(topic, typed::source::<K, V>(None)))
+        self.sources(topics, &|topic| self.0.source(topic, K::partitioning_length, typed::source::<K, V>(None)))
     }
 
     /// Like [`stream`](Self::stream), with the event time in milliseconds since 1970 taken from the key and value. A negative time is
@@ -76,12 +76,12 @@ impl StreamsBuilder {
         timestamp: impl Fn(&K, &V) -> i64 + Send + Sync + 'static,
     ) -> KStream<K, V> {
         let timestamp: Timestamps<K, V> = Arc::new(timestamp);
-        KStream::new(self.0.source(topic, typed::source(Some(timestamp))))
+        KStream::new(self.0.source(topic, K::partitioning_length, typed::source(Some(timestamp))))
     }
 
     /// Reads `topic` as a table: the latest value of each key, where a null value deletes the key.
     pub fn table<K: Codec, V: Codec>(&self, topic: &str, store: impl Into<Materialized>) -> KTable<K, V> {
-        let source = self.0.source(topic, typed::source::<Option<K>, Option<V>>(None));
+        let source = self.0.source(topic, K::partitioning_length, typed::source::<Option<K>, Option<V>>(None));
         table_of(&source, store.into(), Arc::new(|_, record| typed::normalize::<K, V>(record.key, record.value)))
     }
 

@@ -55,9 +55,10 @@ pub(super) struct Table {
 }
 
 impl Builder {
-    pub(super) fn source(&self, topic: &str, factory: SourceFactory) -> Stream {
+    pub(super) fn source(&self, topic: &str, partitioning_length: fn(&[u8]) -> usize, factory: SourceFactory) -> Stream {
         let mut graph = lock(&self.0);
         let (name, topic) = (graph.name("KSTREAM-SOURCE"), graph.topic(topic, TopicKind::External));
+        graph.topics[topic].partitioning_length = Some(partitioning_length);
         let node = graph.add_node(Some(name), NodeKind::Source(topic, factory), &[], &[]);
         Stream { builder: self.clone(), node, encoded: None, values: None, sources: vec![topic], rekeyed: false }
     }
@@ -317,7 +318,7 @@ pub(super) fn aggregate(inputs: Vec<(Stream, Adder)>, partitioner: Partitioner, 
         let name = stream.generate_name(if is_cogroup { "COGROUPKSTREAM-AGGREGATE" } else { "KSTREAM-AGGREGATE" });
         let topic = if is_cogroup { format!("{}-{index}", options.name) } else { options.name.clone() };
         let stream = stream.by_key(&topic, partitioner, false);
-        let operator = NodeKind::Processor(cloned(Aggregate { store, windowing: windowing.clone(), add, stream_time: 0 }));
+        let operator = NodeKind::Processor(cloned(Aggregate::new(store, windowing.clone(), add)));
         let node = lock(&builder.0).add_node(Some(name), operator, &[stream.node], &[store]);
         if windowing.close_delay().is_some() {
             lock(&builder.0).windowed.push(WindowedAggregation { node, store, includes_end: windowing.includes_end() });
@@ -347,6 +348,7 @@ impl Table {
 
     pub(super) fn transform(&self, prefix: &str, transform: Transform, is_filter: bool) -> Self {
         let changes = self.changes.then(prefix, &[], table::transform(transform.clone(), is_filter));
+        lock(&changes.builder.0).has_table_filter |= is_filter;
         Self { changes, getter: table::transform_getter(self.getter.clone(), transform), ..self.clone() }
     }
 

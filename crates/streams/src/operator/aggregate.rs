@@ -25,11 +25,13 @@ pub(crate) enum Windowing {
 
 #[derive(Clone)]
 pub(crate) struct Aggregate {
-    pub(crate) store: StoreId,
-    pub(crate) windowing: Windowing,
-    pub(crate) add: Adder,
+    store: StoreId,
+    windowing: Windowing,
+    add: Adder,
     /// The latest event time that this operator has seen. Windows close by it.
-    pub(crate) stream_time: i64,
+    stream_time: i64,
+    /// How far earlier runs have closed windows.
+    kept_closed: i64,
 }
 
 /// One record on its way into the aggregates of its key.
@@ -99,14 +101,29 @@ impl Windowing {
     }
 }
 
+impl Aggregate {
+    pub(crate) fn new(store: StoreId, windowing: Windowing, add: Adder) -> Self {
+        Self { store, windowing, add, stream_time: 0, kept_closed: i64::MIN }
+    }
+
+    fn closed(&self) -> i64 {
+        self.kept_closed.max(self.stream_time - self.windowing.close_delay().unwrap_or(0))
+    }
+}
+
 impl Operator for Aggregate {
+    fn init(&mut self, context: Context<'_>) -> Result<()> {
+        self.stream_time = context.store(self.store).max_timestamp();
+        Ok(())
+    }
+
     fn process(&mut self, context: Context<'_>, message: Message<'_>) -> Result<()> {
         let change = message.encoded();
         let takes_null_values = self.windowing.takes_null_values();
         let Some(key) = change.key.as_ref().filter(|_| takes_null_values || change.value.is_some()) else { return context.drop_null() };
-        // The store has the time from before a restart, and that of a cogroup's other inputs.
+        // The store has the time of a cogroup's other inputs.
         self.stream_time = self.stream_time.max(context.time()).max(context.store(self.store).max_timestamp());
-        let closed = self.stream_time - self.windowing.close_delay().unwrap_or(0);
+        let closed = self.closed();
         let missed = Cell::new(0);
         let addition = Addition { context, store: self.store, key, value: change.value.as_deref(), add: &self.add, missed: &missed };
         match &self.windowing {
@@ -125,6 +142,14 @@ impl Operator for Aggregate {
     fn advance(&mut self, context: Context<'_>) -> Result<()> {
         self.stream_time = self.stream_time.max(context.timestamp);
         Ok(())
+    }
+
+    fn closed_windows(&self) -> Option<(StoreId, i64)> {
+        self.windowing.close_delay().map(|_| (self.store, self.closed()))
+    }
+
+    fn keep_closed(&mut self, until: i64) {
+        self.kept_closed = until;
     }
 }
 

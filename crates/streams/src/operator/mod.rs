@@ -82,6 +82,14 @@ pub(crate) trait Operator {
         false
     }
 
+    /// If it has windows: its store, and the time up to which they have closed, which trails the stream time by the grace period.
+    fn closed_windows(&self) -> Option<(StoreId, i64)> {
+        None
+    }
+
+    /// Keeps the windows closed that an earlier run has reported in [`closed_windows`](Self::closed_windows).
+    fn keep_closed(&mut self, _until: i64) {}
+
     fn punctuate(&mut self, _: Context<'_>, _: Timer) -> Result<()> {
         Ok(())
     }
@@ -194,7 +202,12 @@ impl<'a> Context<'a> {
         if emitter.children().is_empty() {
             return self.store_mut(store).put(write, self.time()).map(drop);
         }
-        let defer = || Deferred { old: old.clone(), origin: self.task.origin.get(), headers: self.headers.clone() };
+        let defer = || Deferred {
+            old: old.clone(),
+            origin: self.task.origin.get(),
+            headers: self.headers.clone(),
+            is_combined: self.task.is_repairing.get(),
+        };
         let cached = spec.cached && environment.config.cache_bytes > 0;
         let stored = self.store_mut(store).put_deferred(write, self.time(), (cached && !spec.is_eager).then(defer))?;
         // Like a flush, an eager store omits the deletion of an absent key.

@@ -30,6 +30,8 @@ pub(crate) struct StreamJoin {
     unmatched: Option<StoreId>,
     emit: Emit,
     stream_time: i64,
+    /// How far earlier runs have closed windows.
+    kept_closed: i64,
     /// The unmatched records are scanned again when a window at this time has closed.
     scan_time: i64,
     /// No unmatched record is older, so scans can skip the deleted ones before it.
@@ -89,12 +91,31 @@ impl Operator for StreamJoin {
         }
         self.probe(context, side, &key, &value)
     }
+
+    fn closed_windows(&self) -> Option<(StoreId, i64)> {
+        Some((self.stores.0, self.closed()))
+    }
+
+    fn keep_closed(&mut self, until: i64) {
+        self.kept_closed = until;
+    }
 }
 
 impl StreamJoin {
     pub(crate) fn new(kind: JoinKind, windows: JoinWindows, stores: (StoreId, StoreId), unmatched: Option<StoreId>, emit: Emit) -> Self {
         // After a restart, the first record scans whatever was restored.
-        Self { kind, windows, stores, recent: None, unmatched, emit, stream_time: 0, scan_time: i64::MIN, earliest: 0 }
+        Self {
+            kind,
+            windows,
+            stores,
+            recent: None,
+            unmatched,
+            emit,
+            stream_time: 0,
+            kept_closed: i64::MIN,
+            scan_time: i64::MIN,
+            earliest: 0,
+        }
     }
 
     /// How much earlier and later than a record of `side` its partner may be.
@@ -103,7 +124,17 @@ impl StreamJoin {
     }
 
     fn is_open(&self, side: Side, timestamp: i64) -> bool {
-        timestamp.saturating_add(self.reach(side).1 + self.windows.grace.millis()) >= self.stream_time
+        timestamp.saturating_add(self.reach(side).1) >= self.closed()
+    }
+
+    fn closed(&self) -> i64 {
+        self.kept_closed.max(self.stream_time - self.windows.grace.millis())
+    }
+
+    /// A longer grace period extends the stores' retention, which must not revive the records before this time.
+    fn expired_before(&self) -> i64 {
+        let is_lengthened = self.kept_closed > self.stream_time - self.windows.grace.millis();
+        if is_lengthened { self.kept_closed - self.windows.before - self.windows.after } else { 0 }
     }
 
     fn probe(&mut self, context: Context<'_>, side: Side, key: &Slice, value: &Slice) -> Result<()> {
@@ -142,7 +173,7 @@ impl StreamJoin {
     /// The time and value of the unexpired records of `side` with `key`, from `from` to `to` inclusive.
     fn records_of(&self, context: Context<'_>, side: Side, key: &[u8], from: i64, to: i64) -> Result<Vec<(i64, Slice)>> {
         let store = context.store(side.order(self.stores.0, self.stores.1).0);
-        let from = from.max(store.earliest_live());
+        let from = from.max(store.earliest_live()).max(self.expired_before());
         match self.recent.as_ref().and_then(|(left, right)| side.order(left, right).0.fetch(key, from, to)) {
             Some(found) => Ok(found),
             None => Ok(fetch(&*store, key, from, to)?.into_iter().map(|entry| (entry.time, entry.stamped.value)).collect()),

@@ -72,13 +72,15 @@ pub(crate) fn materialize(store: StoreId) -> OperatorFactory {
     })
 }
 
-/// With `is_filter`, a change from nothing to nothing is not forwarded, unless it is a deletion that the table before has forwarded.
+/// With `is_filter`, a change from nothing to nothing is not forwarded, unless a run that crashed may have sent the row: it is a deletion
+/// that the table before has forwarded, or a cache has combined repeated input into it.
 pub(crate) fn transform(transform: Transform, is_filter: bool) -> OperatorFactory {
     stateless(move |context, message| {
         let change = message.encoded();
         let apply = |value: &Option<Slice>| value.as_ref().map_or(Ok(None), |value| transform(change.table_key(), value));
         let (value, old) = (apply(&change.value)?, apply(&change.old)?);
-        let is_repair = change.value.is_none() && change.old.is_none() && !context.task.environment.config.exactly_once;
+        let is_deletion = change.value.is_none() && change.old.is_none() && !context.task.environment.config.exactly_once;
+        let is_repair = is_deletion || context.task.is_repairing.get();
         if is_filter && value.is_none() && old.is_none() && !is_repair {
             Ok(())
         } else {

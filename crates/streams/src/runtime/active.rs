@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use milena_client::{CommittedOffset, Consumer, ConsumerRecord, TopicPartition};
 
+use super::backlog::Backlog;
 use super::lookups::{Before, Lookups};
-use super::placement::Placement;
+use super::notes::Notes;
 use super::queue::{Head, Queue};
 use super::retention::Retention;
-use super::tombstones::{INHERITED, has_inherited_rows};
 use super::watermark::{Moment, Progress, Snapshot, WatermarkWait};
-use super::{Instance, histories, shapes, usage};
+use super::{Instance, closings, histories, shapes, usage};
 use crate::Result;
 use crate::store::Lease;
 use crate::task::{Task, TaskId};
@@ -48,17 +48,9 @@ pub(super) struct ActiveTask {
     has_caught_up: bool,
     lookups: Lookups,
     has_reported_overtaking: bool,
+    /// The partitions whose input it may be repeating, each with the end of that input.
+    repeats_until: BTreeMap<TopicPartition, i64>,
     _lease: Lease,
-}
-
-struct Notes {
-    /// The constant part of the metadata of its offsets.
-    usage: String,
-    /// The progress that it has published since its last commit.
-    ahead: String,
-    /// For a repartition topic, the latest event time that the task took from another input while this queue was empty.
-    overtaken_until: Option<i64>,
-    placement: Option<Placement>,
 }
 
 /// The task has a record, and waits for the watermark of a queue.
@@ -93,6 +85,7 @@ impl ActiveTask {
         }
         let sorts = instance.watermarks.is_enabled;
         task.clocks.is_stamping.set(sorts);
+        closings::restore(&task, &Vec::from_iter(metadata()));
         task.start(usage::latest_stream_time(metadata()).unwrap_or(-1), instance.environment.config.wall_clock())?;
         histories::restore(&task, &Vec::from_iter(metadata()));
         task.close_windows(closed)?;
@@ -105,15 +98,7 @@ impl ActiveTask {
                 Order::Awaited | Order::Feedback => graph.subtopologies[graph.writer_of(input.topic)].task_count(&instance.topics.counts),
             };
             queues.push(Queue::new(&task, index, writers as usize, committed.clone()));
-            let can_be_overtaken = graph.is_internal(input.topic) && !graph.foreign_key_topics.contains(&input.topic);
-            let mut usage = usage::of(instance, &input.partition);
-            if let Some(table) = graph.table_inputs.iter().find(|table| table.topic == input.topic)
-                && has_inherited_rows(task.store(table.store).borrow().backend(), committed.as_ref())?
-            {
-                usage = format!(";{INHERITED}=1{usage}");
-            }
-            let placement = Placement::of(&instance.environment, input.topic, &instance.topics.counts);
-            notes.push(Notes { usage, ahead: String::new(), overtaken_until: can_be_overtaken.then_some(-1), placement });
+            notes.push(Notes::new(instance, &task, input, committed.as_ref())?);
         }
         let mut active = Self {
             lookups: Lookups::new(&task, &queues),
@@ -127,6 +112,7 @@ impl ActiveTask {
             held_since: None,
             has_caught_up: false,
             has_reported_overtaking: false,
+            repeats_until: BTreeMap::new(),
             _lease: lease,
         };
         active.queues.iter_mut().for_each(|queue| queue.allow_sorting(sorts));
@@ -134,21 +120,33 @@ impl ActiveTask {
     }
 
     /// Queues records of one partition.
-    pub(super) fn enqueue(&mut self, run: &[ConsumerRecord], now: Moment) -> Result<()> {
+    pub(super) fn enqueue(&mut self, instance: &Instance, run: &[ConsumerRecord]) -> Result<()> {
         let index = self.queues.iter().position(|queue| queue.partition == *run[0].topic_partition());
         let index = index.expect("a task has a queue for each of its partitions");
-        self.notes[index].placement.iter().try_for_each(|placement| placement.check(run))?;
-        self.queues[index].push(run, now);
+        self.notes[index].check(instance, run)?;
+        self.queues[index].push(run, instance.watermarks.now());
         Ok(())
     }
 
     /// Notes the consumer's `positions`. They lack the partitions that it has just lost.
     pub(super) fn reach(&mut self, positions: &Offsets) {
-        for queue in &mut self.queues {
+        for (queue, notes) in self.queues.iter_mut().zip(&mut self.notes) {
             if let Some(position) = positions.get(&queue.partition) {
                 queue.reach(position.offset);
+                notes.backlog.iter_mut().for_each(|backlog| backlog.reach(position.offset));
             }
         }
+    }
+
+    /// Those of its compacted table inputs, each with the offset of its first unprocessed record.
+    pub(super) fn backlogs(&mut self) -> impl Iterator<Item = (&mut Backlog, i64)> {
+        self.notes.iter_mut().zip(&self.queues).filter_map(|(notes, queue)| Some((notes.backlog.as_mut()?, queue.processed())))
+    }
+
+    /// Notes that an earlier run may have sent the results of the input before `ends`.
+    pub(super) fn expect_repeats(&mut self, ends: BTreeMap<TopicPartition, i64>) {
+        self.task.may_repeat.set(!ends.is_empty());
+        self.repeats_until = ends;
     }
 
     /// Whether it has an offset in `partition`, or has had a record of it.
@@ -239,12 +237,14 @@ impl ActiveTask {
     /// [`usage::completeness`].
     pub(super) fn offsets(&mut self, complete: &dyn Fn(&TopicPartition) -> String) -> Vec<(TopicPartition, CommittedOffset, bool)> {
         let progress = self.progress();
-        let kept = [self.retention.field(&self.task), histories::field(&self.task), shapes::held_results(&self.task)].concat();
+        let kept =
+            [self.retention.field(&self.task), histories::field(&self.task), closings::field(&self.task), shapes::held_results(&self.task)]
+                .concat();
         let mut offsets = Vec::new();
         for (queue, notes) in self.queues.iter_mut().zip(&self.notes) {
             let Some((offset, lanes)) = queue.resume_point() else { continue };
             let progress = progress.as_ref().map(|progress| progress.after(queue.last).to_field()).unwrap_or_default();
-            let fields = format!("{progress}{lanes}{kept}{}{}", complete(&queue.partition), notes.usage);
+            let fields = format!("{progress}{lanes}{kept}{}{}", complete(&queue.partition), notes.fields());
             let metadata = usage::metadata(self.task.stream_time.get(), &fields);
             let is_new = queue.committed.as_ref().is_none_or(|committed| committed.offset != offset || committed.metadata != metadata);
             offsets.push((queue.partition.clone(), CommittedOffset::new(offset).with_metadata(metadata), is_new));
@@ -275,6 +275,8 @@ impl ActiveTask {
 
     pub(super) fn on_committed(&mut self, offsets: &Offsets) {
         self.retention.on_committed();
+        self.repeats_until.retain(|partition, end| offsets.get(partition).is_none_or(|committed| committed.offset < *end));
+        self.task.may_repeat.set(!self.repeats_until.is_empty());
         for queue in &mut self.queues {
             if let Some(committed) = offsets.get(&queue.partition) {
                 queue.committed = Some(committed.clone());
@@ -283,8 +285,8 @@ impl ActiveTask {
     }
 
     /// Each partition with its committed offset.
-    pub(super) fn partitions(&self) -> impl Iterator<Item = (&TopicPartition, Option<i64>)> {
-        self.queues.iter().map(|queue| (&queue.partition, queue.committed.as_ref().map(|committed| committed.offset)))
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (&TopicPartition, Option<&CommittedOffset>)> {
+        self.queues.iter().map(|queue| (&queue.partition, queue.committed.as_ref()))
     }
 
     /// `None` while it has unfinished records, or if it takes no part in watermarks.

@@ -29,7 +29,8 @@ struct Evidence<'a> {
     found: BTreeMap<TopicId, TopicDescription>,
 }
 
-/// Fails if the application has lost some or all of its offsets or an internal topic, or if its state was written with other partition counts.
+/// Fails if the application has lost some or all of its offsets, an internal topic or the input of a store, or if its state was written
+/// with other partition counts.
 pub(super) async fn check(admin: &Admin, environment: &Environment, directory: &StateDirectory, cluster: &str) -> Result<()> {
     let graph = &environment.graph;
     if graph.internal_topics().next().is_none() {
@@ -44,6 +45,9 @@ pub(super) async fn check(admin: &Admin, environment: &Environment, directory: &
     }
     for topic in graph.internal_topics().filter(|topic| !environment.config.abandoned_topics.contains(&environment.topics[*topic])) {
         evidence.check_identity(topic).await?;
+    }
+    for input in graph.inputs().filter(|input| !graph.is_internal(*input) && !environment.config.abandons(&environment.topics[*input])) {
+        evidence.check_input_identity(input).await?;
     }
     for part in &graph.subtopologies {
         evidence.check_partition_counts(part).await?;
@@ -174,10 +178,12 @@ impl Evidence<'_> {
             return Ok(());
         }
         let is_own = |at: &GroupOffset| usage::stream_time(&at.metadata).is_some();
-        // Once the application has committed, the coordinator stores offset 0 in each partition that is still empty.
-        let has_committed = self.committed.values().any(is_own);
+        // Once the application has committed, the coordinator stores offset 0 in each empty partition whose task has yet to commit.
+        let id = self.found.get(&topic).map(|description| description.id.to_string()).unwrap_or_default();
+        let have_all_committed = self.committed.values().any(|at| usage::complete_partitions(name, &id, &at.metadata).is_some());
+        let may_be_unused = self.committed.values().any(is_own) && !have_all_committed;
         let set_by_tool =
-            self.committed.iter().filter(|(key, at)| key.topic() == name && !is_own(at) && !(has_committed && at.offset == 0));
+            self.committed.iter().filter(|(key, at)| key.topic() == name && !is_own(at) && !(may_be_unused && at.offset == 0));
         let starts = set_by_tool.map(|(partition, at)| (partition.clone(), at.offset)).collect();
         if !has_stamped_records(self.admin, self.environment, &starts).await? {
             return Ok(());
@@ -243,6 +249,30 @@ impl Evidence<'_> {
         let is_replaced = recorded.iter().any(|then| then.is_replaced_by(self.cluster, &id))
             || local_ids.iter().any(|local| *local != id) && !has_stable_records(self.environment, name).await?;
         if is_replaced { Err(self.lost(topic, "was deleted and created again")) } else { Ok(()) }
+    }
+
+    /// Fails if a store has state from a predecessor of `input`.
+    async fn check_input_identity(&self, input: TopicId) -> Result<()> {
+        let Environment { graph, topics: names, .. } = self.environment;
+        let Some(id) = self.found.get(&input).map(|description| description.id.to_string()) else { return Ok(()) };
+        let name = &names[input];
+        let current = || self.committed.iter().filter(|(partition, _)| self.environment.reads(partition.topic())).map(|(_, at)| at);
+        let is_accepted = current().any(|at| usage::recorded(name, &at.metadata).is_some_and(|then| then.has_id(&id)));
+        if is_accepted || !current().any(|at| usage::names_predecessor(name, self.cluster, &id, &at.metadata)) {
+            return Ok(());
+        }
+        for changelog in Vec::from_iter(graph.changelogs_fed_by(input).filter(|topic| self.found.contains_key(topic))) {
+            if has_stable_records(self.environment, &names[changelog]).await? {
+                let message = format!(
+                    "input topic {name} was deleted and created again, but {} has state from its earlier records. To start over, run {}. \
+                     To add the new records to that state, name the input in StreamsConfig::abandon_topic or milena.abandon.topics",
+                    names[changelog],
+                    reset_command(self.environment)
+                );
+                return Err(Error::new(ErrorKind::Topic, message));
+            }
+        }
+        Ok(())
     }
 
     fn lost(&self, topic: TopicId, fate: &str) -> Error {

@@ -17,14 +17,16 @@
 //! - W8: no committed record is in an internal topic before the group has offsets. Records without offsets thus prove that offsets were lost.
 //! - W9: a commit first checks that the topics it has read are unchanged. Its offsets thus belong to the topic IDs in their metadata.
 //!
-//! Reading order: this file, `topics`, `usage`, `edits`, `shapes`, `losses`, `contents`, `worker`, `active`, `queue`, `ahead`, `watermark`,
-//! `lookups`, `histories`, `placement`, `merge`, `writer`, `changelogs`, `retention`, `tombstones`, `global`, `group`, `assignor`,
-//! `state`, `queries`, `migration`.
+//! Reading order: this file, `topics`, `usage`, `edits`, `shapes`, `losses`, `contents`, `worker`, `active`, `notes`, `queue`, `ahead`,
+//! `watermark`, `lookups`, `histories`, `closings`, `placement`, `partitioners`, `misplaced`, `merge`, `writer`, `changelogs`, `retention`,
+//! `tombstones`, `backlog`, `global`, `group`, `assignor`, `state`, `queries`, `migration`.
 
 mod active;
 mod ahead;
 mod assignor;
+mod backlog;
 mod changelogs;
+mod closings;
 mod contents;
 mod edits;
 mod global;
@@ -34,6 +36,9 @@ mod lookups;
 mod losses;
 mod merge;
 mod migration;
+mod misplaced;
+mod notes;
+mod partitioners;
 mod placement;
 mod queries;
 mod queue;
@@ -59,6 +64,7 @@ use milena_support::lock;
 use tokio::sync::watch;
 
 pub(crate) use self::global::apply_global;
+use self::partitioners::Partitioners;
 pub use self::queries::KeyLocation;
 use self::queries::Locations;
 use self::state::States;
@@ -69,6 +75,7 @@ use self::watermark::Watermarks;
 use crate::executor::{Background, block_on, cannot_start};
 use crate::store::{Lease, StateDirectory};
 use crate::task::{Environment, caught};
+use crate::topology::TopicId;
 use crate::{Error, ErrorKind, Metrics, Result, StreamsConfig, Topology};
 
 /// A running instance of an application.
@@ -109,6 +116,11 @@ struct Instance {
     has_all_offsets: AtomicBool,
     /// The partitions in which the instance has seen an offset of the group. An assignment that finds none there has found a loss.
     seen_offsets: Mutex<BTreeSet<TopicPartition>>,
+    partitioners: Partitioners,
+    /// The inputs whose keys queries locate.
+    located: Vec<TopicId>,
+    /// Those of them that are known to have a key in another partition.
+    misplaced: Mutex<BTreeSet<TopicId>>,
 }
 
 /// How the threads are to end. It only ever rises.
@@ -127,8 +139,8 @@ impl Streams {
     /// Checks the topics, creates the internal ones, opens the state directory and starts the threads. It does not wait for tasks.
     ///
     /// It fails with [`ErrorKind::Topology`], and changes nothing, if an edit of the topology would leave unprocessed records or state
-    /// behind in an internal topic. It fails with [`ErrorKind::Topic`] if the application has lost its offsets or an internal topic, or if
-    /// added partitions would move keys away from their state. See [`StreamsConfig::abandon_topic`].
+    /// behind in an internal topic. It fails with [`ErrorKind::Topic`] if the application has lost its offsets, an internal topic or the
+    /// input of a store, or if added partitions would move keys away from their state. See [`StreamsConfig::abandon_topic`].
     pub async fn start(topology: &Topology, config: StreamsConfig) -> Result<Self> {
         let mut environment = Environment::new(topology, config.validated(topology)?, Vec::new())?;
         let (config, graph) = (&environment.config, &topology.graph);
@@ -148,6 +160,7 @@ impl Streams {
         let states = Mutex::new(States::new(environment.config.threads));
         environment.globals.clone_from(&globals.backends);
         let watermarks = Watermarks::new(&environment);
+        let located = misplaced::located_inputs(&environment, &topics.counts);
         let instance = Arc::new(Instance {
             environment: Arc::new(environment),
             topics,
@@ -161,8 +174,12 @@ impl Streams {
             watermarks,
             has_all_offsets: AtomicBool::new(false),
             seen_offsets: Mutex::default(),
+            partitioners: Partitioners::default(),
+            located,
+            misplaced: Mutex::default(),
         });
         instance.survey_offsets(&admin).await?;
+        instance.survey_misplaced(&admin).await?;
         let (alive, threads) = watch::channel(());
         let streams = Self { instance: instance.clone(), threads };
         if !graph.globals.is_empty() {

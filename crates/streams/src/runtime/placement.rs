@@ -21,7 +21,8 @@ impl Placement {
             return None;
         }
         let group = graph.copartition_groups().into_iter().find(|group| group.contains(&topic))?;
-        let of_repartition = group.into_iter().find_map(|other| graph.topics[other].partitioning_length)?;
+        let of_repartition =
+            group.into_iter().filter(|other| graph.is_internal(*other)).find_map(|other| graph.topics[other].partitioning_length)?;
         let partitioning_length = if graph.topics[topic].has_key_codec { <[u8]>::len } else { of_repartition };
         Some(Self { partitions: counts[topic], partitioning_length })
     }

@@ -8,6 +8,7 @@ use milena_protocol::hash::partition_of_key;
 use milena_support::lock;
 
 use super::group::Host;
+use super::topics::reset_command;
 use super::{State, Streams};
 use crate::codec::encode;
 use crate::store::Role;
@@ -19,7 +20,7 @@ use crate::{Codec, Error, ErrorKind, LocalStore, Result};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KeyLocation {
-    /// The partition of the store that holds the key.
+    /// The partition in which Java's partitioner places the key.
     pub partition: i32,
     /// `None` while the task is moving, or if its instance has no `application.server`.
     pub active: Option<String>,
@@ -54,12 +55,17 @@ impl Streams {
 
     /// Like [`store`](Self::store), but it also fails with [`ErrorKind::Unavailable`] unless this instance has the partition of `key`.
     /// Use it where a key may have moved since it was [located](Self::locate), as in a request from another instance.
+    ///
+    /// Like `locate`, it fails with [`ErrorKind::Topic`] if the key could be in a partition of another instance.
     pub fn store_for<K: Codec>(&self, name: &str, key: &K) -> Result<LocalStore> {
         let graph = &self.instance.environment.graph;
         if subtopology_of(graph, graph.store_named(name)?).is_none() {
             return self.store(name);
         }
-        self.active_store(name, Some(self.task_of_key(name, key)?.partition))
+        let task = self.task_of_key(name, key)?;
+        let store = self.active_store(name, Some(task.partition))?;
+        self.check_placement(name, task, store.partitions.len())?;
+        Ok(store)
     }
 
     /// Like [`store`](Self::store), but also during restoration and with the standby partitions, whose contents may be out of date.
@@ -67,15 +73,42 @@ impl Streams {
         self.local_store(name, &|role| matches!(role, Role::Active | Role::Following), &[])
     }
 
-    /// The instances that had `key` of store `name` at the last rebalance, provided that the store's topics use the default partitioner.
+    /// The instances that had `key` of store `name` at the last rebalance.
+    ///
+    /// It fails with [`ErrorKind::Topic`] if the store is spread over several instances, and its input has a key that Java's partitioner
+    /// would place elsewhere.
     pub fn locate<K: Codec>(&self, name: &str, key: &K) -> Result<KeyLocation> {
         let task = self.task_of_key(name, key)?;
-        let hosts = &lock(&self.instance.locations).hosts;
-        Ok(KeyLocation {
+        let locations = lock(&self.instance.locations);
+        let active = locations.hosts.iter().find(|host| host.active.contains(&task));
+        let neighbours = active.map_or(&locations.local, |host| &host.active).iter().filter(|other| other.subtopology == task.subtopology);
+        let reachable = neighbours.count();
+        let location = KeyLocation {
             partition: task.partition,
-            active: hosts.iter().find(|host| host.active.contains(&task)).map(|host| host.address.clone()),
-            standbys: hosts.iter().filter(|host| host.standby.contains(&task)).map(|host| host.address.clone()).collect(),
-        })
+            active: active.map(|host| host.address.clone()),
+            standbys: locations.hosts.iter().filter(|host| host.standby.contains(&task)).map(|host| host.address.clone()).collect(),
+        };
+        drop(locations);
+        self.check_placement(name, task, reachable)?;
+        Ok(location)
+    }
+
+    /// Fails if a key of `task` may be outside the `reachable` partitions that a query of store `name` would search.
+    fn check_placement(&self, name: &str, task: TaskId, reachable: usize) -> Result<()> {
+        let environment = &self.instance.environment;
+        let tasks = environment.graph.subtopologies[task.subtopology].task_count(&self.instance.topics.counts);
+        let misplaced = self.instance.misplaced_input(environment.graph.store_named(name)?);
+        let Some(input) = misplaced.filter(|_| reachable < tasks as usize) else { return Ok(()) };
+        let message = format!(
+            "the keys of store {name} cannot be located, because {} has keys that Java's partitioner would place elsewhere. Add \
+             `repartition` after reading the topic as a stream, and `to_table` for a table, and run {}. To ignore the misplaced keys, name \
+             the topic in StreamsConfig::abandon_topic or milena.abandon.topics",
+            environment.topics[input],
+            reset_command(environment)
+        );
+        // Once it runs, the instance may have all partitions.
+        let kind = if self.state() == State::Running { ErrorKind::Topic } else { ErrorKind::Unavailable };
+        Err(Error::new(kind, message))
     }
 
     fn task_of_key<K: Codec>(&self, name: &str, key: &K) -> Result<TaskId> {

@@ -19,7 +19,7 @@ use super::worker::tolerate;
 use super::{usage, wall_clock};
 use crate::config::ConsumerRole;
 use crate::store::{Access, Backend, Cursor, Read};
-use crate::task::{Environment, Incoming, caught};
+use crate::task::{Environment, Incoming, Task, caught};
 use crate::topology::TableInput;
 use crate::{Error, Result};
 
@@ -30,20 +30,36 @@ pub(super) const INHERITED: &str = "inherited";
 const POLL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Whether compaction may have removed a tombstone that was written to `topic` after the time `since`.
+pub(super) async fn may_be_gone(admin: &Admin, topic: &str, since: i64) -> Result<bool> {
+    Ok((wall_clock() - since).abs() >= safe_lag(admin, topic).await? && is_compacted(admin, topic).await?)
+}
+
+/// How many milliseconds a reader of the compacted `topic` can be behind without missing a tombstone.
 ///
 /// A tombstone stays for at least `delete.retention.ms`. Half of that is left for differences between clocks, and for catching up.
-pub(super) async fn may_be_gone(admin: &Admin, topic: &str, since: i64) -> Result<bool> {
-    let retention = match option(admin, topic, "delete.retention.ms").await {
-        Err(error) if !is_denied(&error) => return Err(error),
-        read => read.ok().flatten().unwrap_or(DEFAULT_DELETE_RETENTION_MS),
-    };
-    if (wall_clock() - since).abs() < retention / 2 {
-        return Ok(false);
+pub(super) async fn safe_lag(admin: &Admin, topic: &str) -> Result<i64> {
+    match option(admin, topic, "delete.retention.ms").await {
+        Err(error) if !is_denied(&error) => Err(error),
+        read => Ok(read.ok().flatten().unwrap_or(DEFAULT_DELETE_RETENTION_MS) / 2),
     }
+}
+
+/// True also if the application may not read the topic's options.
+pub(super) async fn is_compacted(admin: &Admin, topic: &str) -> Result<bool> {
     match option::<String>(admin, topic, "cleanup.policy").await {
         Err(error) if !is_denied(&error) => Err(error),
         read => Ok(read.ok().flatten().is_none_or(|policy| policy.contains("compact"))),
     }
+}
+
+/// Deletes the rows of `table` with these `keys`, whose tombstones are gone.
+pub(super) fn apply(task: &Task, table: &TableInput, keys: Vec<Slice>) -> Result<()> {
+    if !keys.is_empty() {
+        let topic = &task.environment.topics[table.topic];
+        let risk = "their times are lost, so the records in the backlog that preceded these deletes join no row either";
+        tracing::warn!(task = %task.id, topic, rows = keys.len(), risk, "compacted_tombstones_applied");
+    }
+    keys.into_iter().try_for_each(|key| task.delete_row(table, key))
 }
 
 /// Whether the store of an input table may have rows that its topic has never had, as after the topic was replaced. `committed` is the
@@ -146,6 +162,11 @@ impl Table<'_> {
         if !self.source.may_lack_tombstones(admin, self.backend.checkpoint().max_timestamp, &mut between_polls).await? {
             return Ok(Vec::new());
         }
+        self.compare(admin, between_polls).await
+    }
+
+    /// The keys of the rows that the partition no longer has. It reads the whole partition, and calls `between_polls` meanwhile.
+    pub(super) async fn compare(&self, admin: &Admin, mut between_polls: impl AsyncFnMut() -> Result<()>) -> Result<Vec<Slice>> {
         let partition = &self.source.partition;
         if self.has_inherited_rows || offsets(admin, std::slice::from_ref(partition), OffsetSpec::Earliest).await?[partition] > 0 {
             // The topic also lacks the keys that it has never had, or whose records have expired, so a comparison would prove nothing.

@@ -10,7 +10,7 @@ use milena_client::{ErrorCode, Producer};
 use tokio::time::Instant;
 
 use super::watermark::MAX_WRITERS;
-use super::{Instance, Stop, retention};
+use super::{Instance, Stop, retention, tombstones};
 use crate::task::{Environment, TopicLimits};
 use crate::topology::{TopicId, TopicKind};
 use crate::{Error, ErrorKind, Result};
@@ -37,6 +37,8 @@ pub(super) struct Topics {
     pub(super) cluster: String,
     /// The `retention.ms` of the changelogs of windows that have one.
     pub(super) time_limits: BTreeMap<TopicId, i64>,
+    /// The [`tombstones::safe_lag`] of the compacted inputs of tables.
+    pub(super) safe_lags: BTreeMap<TopicId, i64>,
 }
 
 pub(super) async fn prepare(admin: &Admin, environment: &Environment, cluster: String) -> Result<Topics> {
@@ -44,8 +46,13 @@ pub(super) async fn prepare(admin: &Admin, environment: &Environment, cluster: S
     let is_internal = |topic: &TopicId| graph.is_internal(*topic);
     let inputs: Vec<TopicId> = graph.inputs().filter(|topic| !is_internal(topic)).collect();
     let internal: Vec<TopicId> = (0..names.len()).filter(is_internal).collect();
-    let mut topics =
-        Topics { counts: vec![0; graph.topics.len()], ids: vec![String::new(); graph.topics.len()], cluster, time_limits: BTreeMap::new() };
+    let mut topics = Topics {
+        counts: vec![0; graph.topics.len()],
+        ids: vec![String::new(); graph.topics.len()],
+        cluster,
+        time_limits: BTreeMap::new(),
+        safe_lags: BTreeMap::new(),
+    };
     for (topic, found) in describe_all(admin, names, &inputs, INPUT_WAIT).await? {
         (topics.counts[topic], topics.ids[topic]) = (partition_count(&found), found.id.to_string());
     }
@@ -70,6 +77,11 @@ pub(super) async fn prepare(admin: &Admin, environment: &Environment, cluster: S
     let existing = Vec::from_iter(existing.into_keys());
     topics.time_limits = super::migration::remove_time_limits(admin, environment, &existing).await;
     retention::check_policies(admin, environment, &existing).await;
+    for table in &graph.table_inputs {
+        if tombstones::is_compacted(admin, &names[table.topic]).await? {
+            topics.safe_lags.insert(table.topic, tombstones::safe_lag(admin, &names[table.topic]).await?);
+        }
+    }
     for topic in graph.sorted_topics() {
         let writers = graph.subtopologies[graph.writer_of(topic)].task_count(&topics.counts);
         if writers as usize > MAX_WRITERS && environment.config.has_watermarks {
@@ -99,7 +111,7 @@ pub(super) async fn watch(instance: Arc<Instance>, admin: Admin) {
             tracing::debug!(%error, "topic_limits_not_refreshed");
         }
         // An instance without tasks commits nothing, but may be the next to get them.
-        if let Err(error) = instance.survey_offsets(&admin).await {
+        if let Err(error) = instance.survey_offsets(&admin).await.and(instance.survey_misplaced(&admin).await) {
             tracing::debug!(%error, "offsets_not_surveyed");
         }
         // The other clients report an unreachable cluster.

@@ -1,14 +1,16 @@
 //! The metadata of committed offsets: a task's stream time, and the topics that the offset relies on.
 //!
 //! The format is `stream-time=TIME;...;cluster=HASH;topics=HASH:HASH:COUNT,...;stores=HASH,...`. Earlier releases wrote only the time.
-//! `watermark`, `retention`, `histories`, `shapes` and `tombstones` define further fields after the time.
+//! `watermark`, `retention`, `histories`, `closings`, `misplaced`, `shapes`, `tombstones` and `backlog` define further fields after the time.
 //!
 //! - `cluster` has a hash of the cluster's ID. A copy of the offsets in another cluster may rely on topics with other IDs.
 //! - `topics` has hashes of a topic's name and ID, and its partition count. It starts with the offset's own topic. Partition 0 of an
 //!   external input also lists every internal topic, because the broker deletes the offsets of an internal topic together with it.
+//! - `inputs=HASH:HASH,...`, in partition 0, has the name and ID of each other input that feeds a store, for the same reason.
 //! - `stores` has a hash of the name of each changelog of the task.
 //! - `complete=HASH:COUNT,...` says that the group has had offsets in all partitions of these topics. A hash is of a topic's name and ID.
-//!   It lists the offset's own topic, and in partition 0 the other topics that tasks read.
+//!   It lists the offset's own topic, and in partition 0 the other topics that tasks read. Under exactly-once, only the offsets that a
+//!   task has committed count.
 //!
 //! An instance on a new disk thus sees what the previous run used. The record disappears when the offsets are reset.
 
@@ -24,12 +26,14 @@ use crate::topology::TopicId;
 const STREAM_TIME: &str = "stream-time";
 const CLUSTER: &str = "cluster";
 const TOPICS: &str = "topics";
+const INPUTS: &str = "inputs";
 const STORES: &str = "stores";
 const COMPLETE: &str = "complete";
 /// These limits keep the metadata within the default `offset.metadata.max.bytes`. Further stores and topics are not recorded.
 const MAX_STORES: usize = 300;
 const MAX_LIST_BYTES: usize = 4000;
 const MAX_COMPLETE: usize = 32;
+const MAX_INPUTS: usize = 32;
 /// What the other fields may take: in all, and for each topic that a task writes and that they list.
 const FIELD_BYTES: usize = 150;
 const FIELD_BYTES_PER_TOPIC: usize = 80;
@@ -60,12 +64,16 @@ pub(super) fn of(instance: &Instance, partition: &TopicPartition) -> String {
     let changelogs = part.stores.iter().filter_map(|store| graph.stores[*store].changelog).take(MAX_STORES);
     let stores = Vec::from_iter(changelogs.map(|topic| hash(&names[topic]))).join(",");
     let entry = |topic: TopicId| format!("{}:{}:{}", hash(&names[topic]), hash(&topics.ids[topic]), topics.counts[topic]);
-    let (mut list, shapes) = (entry(own), shapes::fields(&instance.environment, part, own));
+    let mut list = entry(own);
+    let mut fields = shapes::fields(&instance.environment, part, own);
+    if partition.partition() == 0 {
+        fields += &other_inputs(instance, own);
+    }
     if partition.partition() == 0 && !graph.is_internal(own) {
         let is_listed = |topic: &TopicId| graph.is_tracked(*topic) || graph.has_windows(*topic);
         let suppressions = graph.suppressed_tables.iter().filter(|table| part.stores.contains(&table.store)).count();
         let written = graph.written_by(part).filter(is_listed).count() + suppressions;
-        let others = FIELD_BYTES + FIELD_BYTES_PER_TOPIC * written + completeness(instance, partition).len() + shapes.len();
+        let others = FIELD_BYTES + FIELD_BYTES_PER_TOPIC * written + completeness(instance, partition).len() + fields.len();
         for topic in graph.internal_topics() {
             if others + list.len() + stores.len() + entry(topic).len() > MAX_LIST_BYTES {
                 tracing::warn!(input = partition.topic(), first_omitted = names[topic], "internal_topics_not_recorded");
@@ -74,7 +82,20 @@ pub(super) fn of(instance: &Instance, partition: &TopicPartition) -> String {
             list = format!("{list},{}", entry(topic));
         }
     }
-    format!("{shapes};{CLUSTER}={};{TOPICS}={list};{STORES}={stores}", hash(&topics.cluster))
+    format!("{fields};{CLUSTER}={};{TOPICS}={list};{STORES}={stores}", hash(&topics.cluster))
+}
+
+fn other_inputs(instance: &Instance, own: TopicId) -> String {
+    let graph = &instance.environment.graph;
+    let is_listed = |input: &TopicId| *input != own && !graph.is_internal(*input) && graph.changelogs_fed_by(*input).next().is_some();
+    let entry = |input: TopicId| format!("{}:{}", hash(&instance.environment.topics[input]), hash(&instance.topics.ids[input]));
+    list_field(INPUTS, graph.inputs().filter(is_listed).take(MAX_INPUTS).map(entry))
+}
+
+/// Whether `metadata` relies on a predecessor of the input that now has `id` in `cluster`.
+pub(super) fn names_predecessor(input: &str, cluster: &str, id: &str, metadata: &str) -> bool {
+    let then = recorded(input, metadata).map(|then| then.id).or_else(|| entry(metadata, INPUTS, input));
+    field(metadata, CLUSTER) == Some(&hash(cluster)) && then.is_some_and(|then| then != hash(id))
 }
 
 /// The field for `partition` once the group has offsets in every partition that tasks read.

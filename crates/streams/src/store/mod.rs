@@ -123,6 +123,8 @@ pub(crate) struct Deferred {
     pub(crate) old: Option<Slice>,
     pub(crate) origin: Option<Origin>,
     pub(crate) headers: Headers,
+    /// Whether it stands for several updates.
+    pub(crate) is_combined: bool,
 }
 
 /// A write to a store.
@@ -237,7 +239,7 @@ impl Store {
         self.bytes -= entry.bytes();
         (entry.value, entry.timestamp, entry.order) = (value, timestamp, self.writes);
         match (&mut entry.deferred, deferred) {
-            (Some(first), Some(last)) => (first.origin, first.headers) = (last.origin, last.headers),
+            (Some(first), Some(last)) => *first = Deferred { old: first.old.take(), is_combined: true, ..last },
             (first @ None, last) => *first = last,
             (Some(_), None) => {}
         }

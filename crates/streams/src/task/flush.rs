@@ -79,7 +79,7 @@ impl Task {
         !self.is_drained() || self.stores().any(|(_, store)| store.borrow().has_deferred())
     }
 
-    fn forward_update(&self, store: StoreId, write: Write, Deferred { old, origin, headers }: Deferred) -> Result<()> {
+    fn forward_update(&self, store: StoreId, write: Write, Deferred { old, origin, headers, is_combined }: Deferred) -> Result<()> {
         // Without transactions, a run that crashed may have sent the row that this run has inserted and deleted in its cache.
         if write.value.is_none() && old.is_none() && self.environment.config.exactly_once {
             return Ok(());
@@ -89,7 +89,10 @@ impl Task {
         let record = Incoming { offset: -1, timestamp, key: change.key.as_deref(), value: change.value.as_deref(), headers };
         self.begin(origin, &record);
         let context = Context { task: self, node: spec.emitter.expect("only tables defer updates"), timestamp, headers: &record.headers };
-        caught(|| context.forward(&change)).or_else(|error| self.handle(error, &record))?;
+        self.is_repairing.set(is_combined && self.may_repeat.get());
+        let forwarded = caught(|| context.forward(&change));
+        self.is_repairing.set(false);
+        forwarded.or_else(|error| self.handle(error, &record))?;
         self.settle(&record)
     }
 

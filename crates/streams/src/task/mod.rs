@@ -158,6 +158,10 @@ pub(crate) struct Task {
     pub(crate) kept_since: RefCell<BTreeMap<StoreId, i64>>,
     pub(crate) wall_clock: Cell<i64>,
     pub(crate) clocks: Clocks,
+    /// Whether a run that crashed may have sent results of the current input.
+    pub(crate) may_repeat: Cell<bool>,
+    /// Whether the table update in progress replaces others that such a run may have sent.
+    pub(crate) is_repairing: Cell<bool>,
     /// The nodes that wait for the current record to reach every operator.
     pub(crate) unsettled: RefCell<BTreeSet<NodeId>>,
     /// By the number in their `Timer`.
@@ -356,6 +360,8 @@ impl Task {
             as_of: Cell::new(None),
             gone: Cell::new(None),
             kept_since: RefCell::default(),
+            may_repeat: Cell::new(false),
+            is_repairing: Cell::new(false),
             wall_clock,
             unsettled,
             timers,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Graph, Subtopology, TopicId, TopicKind};
+use super::{Graph, StoreId, Subtopology, TopicId, TopicKind};
 use crate::store::Layout;
 
 impl Graph {
@@ -29,6 +29,20 @@ impl Graph {
             pending.extend(sources.filter(|source| upstream.insert(*source) && self.is_internal(*source)));
         }
         upstream
+    }
+
+    /// The sources whose records can change `store`. A stream that only looks up a table's rows is none of them.
+    pub(crate) fn writers_of_store(&self, store: StoreId) -> Vec<TopicId> {
+        if self.stores[store].emitter.is_some() {
+            return self.sources_of_store(store);
+        }
+        self.subtopologies.iter().flat_map(|part| self.sources_reaching(part, |node| self.nodes[node].stores.contains(&store))).collect()
+    }
+
+    /// The changelogs of the stores that the records of `input` can change, directly or through repartitions.
+    pub(crate) fn changelogs_fed_by(&self, input: TopicId) -> impl Iterator<Item = TopicId> {
+        let is_fed = move |store: &StoreId| self.writers_of_store(*store).into_iter().any(|source| self.stems_from(source, input));
+        (0..self.stores.len()).filter(is_fed).filter_map(|store| self.stores[store].changelog)
     }
 
     /// Marks the sub-topologies whose records reach a window or a join through a repartition topic. Async calls end in any order

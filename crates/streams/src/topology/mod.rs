@@ -63,6 +63,7 @@ pub(crate) struct Graph {
     pub(crate) calls: Vec<NodeId>,
     /// The nodes without a shared store that must see each update of a table at once.
     pub(crate) order_sensitive: Vec<NodeId>,
+    pub(crate) has_table_filter: bool,
     /// The nodes that turn a table into a stream.
     pub(crate) table_streams: Vec<NodeId>,
     /// The stores of the aggregations whose final results do not depend on the order of their records.
@@ -143,7 +144,7 @@ pub(crate) struct TopicSpec {
     pub(crate) values: Field,
     /// Whether the keys are encoded by a `TopicCodec`, so that their partitions differ from those of their own encoding.
     pub(crate) has_key_codec: bool,
-    /// For a topic that is repartitioned by key, the number of leading bytes by which a key is placed.
+    /// For an input or a topic that is repartitioned by key, the number of leading bytes by which this library places a key.
     pub(crate) partitioning_length: Option<fn(&[u8]) -> usize>,
     pub(crate) order: Order,
 }

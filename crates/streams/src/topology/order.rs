@@ -116,7 +116,7 @@ impl Graph {
         found
     }
 
-    pub(super) fn reader_of(&self, topic: TopicId) -> &Subtopology {
+    pub(crate) fn reader_of(&self, topic: TopicId) -> &Subtopology {
         let reads = |part: &&Subtopology| part.sources.iter().any(|(source, _)| *source == topic);
         self.subtopologies.iter().find(reads).expect("a repartition topic has a source")
     }

@@ -192,6 +192,40 @@ async fn a_table_deletes_the_rows_whose_tombstones_were_compacted_away() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_running_task_deletes_the_rows_whose_tombstones_were_compacted_while_it_was_behind() {
+    let cluster = Compacting::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let is_suspended = Arc::new(AtomicBool::new(false));
+    let suspended = is_suspended.clone();
+    let builder = StreamsBuilder::new();
+    let keep = move |key: &String, _: &String| {
+        suspended.fetch_or(key == "slow", Ordering::Relaxed);
+        while suspended.load(Ordering::Relaxed) {
+            std::thread::sleep(ms(5));
+        }
+        true
+    };
+    builder.table::<String, String>("rows", "table").filter(keep).materialize("derived");
+    let config = StreamsConfig::new("behind", cluster.broker.address().to_string()).state_dir(directory.path()).commit_interval(ms(30));
+    let streams = Streams::start(&builder.build().unwrap(), config).await.unwrap();
+    let has =
+        |key: &str| Some(streams.store("derived").ok()?.key_value::<String, String>().unwrap().get(&key.to_owned()).unwrap().is_some());
+    cluster.write("deleted", Some("v")).await;
+    cluster.write("slow", Some("v")).await;
+    until(|| is_suspended.load(Ordering::Relaxed)).await;
+    // The consumer fetches a little ahead of the task.
+    for _ in 0..20 {
+        cluster.keys().await;
+    }
+    cluster.delete_without_trace("deleted").await;
+    cluster.write("last", Some("v")).await;
+    is_suspended.store(false, Ordering::Relaxed);
+    until(|| has("last") == Some(true) && has("deleted") == Some(false)).await;
+    assert_eq!(has("slow"), Some(true));
+    close(streams).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn to_table_reports_that_tombstones_may_have_been_compacted_away() {
     let cluster = Compacting::start().await;
     let directory = tempfile::tempdir().unwrap();
@@ -223,9 +257,9 @@ async fn the_rows_of_a_replaced_topic_are_not_taken_for_deleted_ones() {
     let address = cluster.broker.address().to_string();
     let admin = Admin::new(ClientConfig::new(&address)).unwrap();
     admin.try_create_topics(&[NewTopic::new("other").partitions(1)]).await.unwrap().all().unwrap();
-    let keeps_first_until = async |cluster: &Compacting, key: &str| {
+    let config = StreamsConfig::new("replaced", &address).state_dir(directory.path()).commit_interval(ms(30));
+    let keeps_first_until = async |cluster: &Compacting, key: &str, config: StreamsConfig| {
         cluster.write(key, Some("v")).await;
-        let config = StreamsConfig::new("replaced", &address).state_dir(directory.path()).commit_interval(ms(30));
         let streams = Streams::start(&topology, config).await.unwrap();
         let row = |key: &str| streams.store("table").ok()?.key_value::<String, String>().unwrap().get(&key.to_owned()).unwrap();
         until(|| row(key).is_some()).await;
@@ -233,11 +267,11 @@ async fn the_rows_of_a_replaced_topic_are_not_taken_for_deleted_ones() {
         close(streams).await;
         keeps_first
     };
-    assert!(keeps_first_until(&cluster, "first").await);
+    assert!(keeps_first_until(&cluster, "first", config.clone()).await);
     cluster.replace_topic().await;
-    for key in ["second", "third"] {
+    for (key, config) in [("second", config.clone().abandon_topic("rows")), ("third", config)] {
         cluster.delete_without_trace("never stored").await;
-        assert!(keeps_first_until(&cluster, key).await, "{key}");
+        assert!(keeps_first_until(&cluster, key, config).await, "{key}");
     }
 }
 

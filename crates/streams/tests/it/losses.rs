@@ -120,6 +120,44 @@ async fn a_replaced_internal_topic_is_refused_until_it_is_abandoned() {
 }
 
 #[tokio::test]
+async fn a_replaced_input_of_a_store_is_refused_until_it_is_abandoned_or_the_application_is_reset() {
+    let counted = Counted::new().await;
+    let (app, input) = (&counted.app, &counted.input);
+    let replace = async || {
+        recreate(app, input).await;
+        Application::new().send_words(input, 1, 1).await;
+        for instance in ["a", "b"] {
+            counted.assert_refused(instance, &format!("input topic {input} was deleted and created again")).await;
+        }
+    };
+    replace().await;
+    counted.count_to(2, app.config("a").abandon_topic(input)).await;
+    close(Streams::start(&counted.topology, app.config("b")).await.unwrap()).await;
+    replace().await;
+    counted.reset().await;
+    counted.count_to(1, app.config("a")).await;
+}
+
+#[tokio::test]
+async fn a_replaced_input_that_only_looks_up_rows_is_read_from_its_start() {
+    let app = Application::new();
+    let [orders, rows, output] = [app.topic("orders", 1).await, app.topic("rows", 1).await, app.topic("out", 1).await];
+    let builder = StreamsBuilder::new();
+    let table = builder.table::<String, String>(&rows, "rows").latest_rows();
+    builder.stream::<String, String>(&orders).join_table(&table, |order, row| order + &row).to(&output);
+    let topology = builder.build().unwrap();
+    let mut reader = Output::new(&output, 1);
+    app.send([ProducerRecord::new(&rows).key("k").value("!")]).await;
+    for order in ["old", "new"] {
+        Application::new().send([ProducerRecord::new(&orders).key("k").value(order)]).await;
+        let streams = Streams::start(&topology, app.config("a")).await.unwrap();
+        assert_eq!(reader.texts(1).await, [format!("k={order}!")]);
+        close(streams).await;
+        recreate(&app, &orders).await;
+    }
+}
+
+#[tokio::test]
 async fn an_intact_store_is_evidence_with_the_offsets_of_an_earlier_release() {
     let counted = Counted::new().await;
     let (app, released) = (&counted.app, |offset| CommittedOffset::new(offset).with_metadata("stream-time=0"));
@@ -289,8 +327,15 @@ async fn offsets_that_a_tool_has_set_in_a_sorted_topic_need_consent() {
     until(|| streams.metrics().waiting_tasks == 1).await;
     close(streams).await;
 
-    // The coordinator stores the same in a partition that is empty at the first commit.
     commit(&app, &repartition, CommittedOffset::new(0)).await;
+    let error = Streams::start(&topology, config()).await.unwrap_err();
+    assert!(error.to_string().contains(&format!("a tool has set the offsets in repartition topic {repartition}")), "{error}");
+
+    // The coordinator stores the same offset in a partition that is empty before its task has committed.
+    for (partition, at) in admin().list_group_offsets(&app.id).await.unwrap().into_iter().filter(|(key, _)| key.partition() == 0) {
+        let earlier = Vec::from_iter(at.metadata.split(';').filter(|field| !field.starts_with("complete="))).join(";");
+        commit(&app, partition.topic(), CommittedOffset::new(at.offset).with_metadata(earlier)).await;
+    }
     close(Streams::start(&topology, config()).await.unwrap()).await;
 
     admin().delete_group(&app.id).await.unwrap();

@@ -16,6 +16,7 @@ mod live;
 mod losses;
 mod model;
 mod operators;
+mod partitioners;
 mod processors;
 mod queries;
 mod reference;

@@ -59,6 +59,70 @@ async fn an_edit_that_would_misread_or_drop_state_is_refused_and_its_remedy_work
     }
 }
 
+#[tokio::test]
+async fn a_longer_grace_period_reopens_no_window() {
+    let app = Application::new();
+    let (input, output) = (app.topic("in", 1).await, app.topic("out", 1).await);
+    let mut reader = Output::new(&output, 1);
+    let runs = [
+        (0, vec![("first", 0), ("open", 1000)], vec!["first=1"]),
+        (5000, vec![("other", 2000)], vec![]),
+        (5000, vec![("first", 1), ("open", 1001), ("clock", 7000)], vec!["open=2"]),
+    ];
+    for (grace, records, results) in runs {
+        app.send(records.iter().map(|(key, time)| ProducerRecord::new(&input).key(key).value("-").timestamp(*time))).await;
+        let streams = Streams::start(&topology(&input, &output, Version { grace, ..FIRST }), app.config("a")).await.unwrap();
+        assert_eq!(reader.texts(results.len()).await, results);
+        until(|| streams.metrics().records_processed == 2 * records.len() as u64).await;
+        close(streams).await;
+    }
+}
+
+#[tokio::test]
+async fn a_longer_grace_period_joins_no_record_that_was_emitted_as_unmatched() {
+    let app = Application::new();
+    let [orders, payments, output] = [app.topic("orders", 1).await, app.topic("payments", 1).await, app.topic("out", 1).await];
+    let mut reader = Output::new(&output, 1);
+    let runs =
+        [(0, [(&orders, "a", 0), (&orders, "b", 1000)], "a=unpaid", 0), (5000, [(&payments, "a", 5), (&payments, "b", 1005)], "b=paid", 1)];
+    for (grace, records, result, late) in runs {
+        let builder = StreamsBuilder::new();
+        let [left, right] = [&orders, &payments].map(|topic| builder.stream::<String, String>(topic));
+        let windows = JoinWindows::within(ms(10)).grace(ms(grace));
+        left.left_join(&right, windows, "paid", |_, payment| payment.unwrap_or("unpaid".to_owned())).to(&output);
+        app.send(records.map(|(topic, key, time)| ProducerRecord::new(topic).key(key).value("paid").timestamp(time))).await;
+        let streams = Streams::start(&builder.build().unwrap(), app.config("a")).await.unwrap();
+        assert_eq!(reader.texts(1).await, [result]);
+        assert_eq!(streams.metrics().records_late, late);
+        close(streams).await;
+    }
+}
+
+#[tokio::test]
+async fn without_transactions_a_filter_deletes_a_row_that_an_earlier_run_may_have_sent() {
+    let app = Application::new();
+    let (input, output) = (app.topic("in", 1).await, app.topic("out", 1).await);
+    let builder = StreamsBuilder::new();
+    builder.table::<String, String>(&input, "rows").materialize("copy").filter(|_, value| value == "yes").to(&output);
+    let topology = builder.build().unwrap();
+    let mut reader = Output::new(&output, 1);
+    let rows = [("changed", "yes"), ("changed", "no"), ("never", "no"), ("kept", "yes")];
+    // No run precedes the first, so that one has nothing to repair.
+    for results in [&["kept=yes"][..], &["changed=-", "kept=yes"]] {
+        app.send(rows.map(|(key, value)| ProducerRecord::new(&input).key(key).value(value))).await;
+        let streams = Streams::start(&topology, app.config("a").commit_interval(ms(600_000))).await.unwrap();
+        until(|| streams.metrics().records_processed == 4).await;
+        close(streams).await;
+        assert_eq!(reader.texts(results.len()).await, results);
+    }
+    let streams = Streams::start(&topology, app.config("a").commit_interval(ms(600_000))).await.unwrap();
+    until(|| streams.state() == State::Running).await;
+    app.send(rows.map(|(key, value)| ProducerRecord::new(&input).key(key).value(value))).await;
+    until(|| streams.metrics().records_processed == 4).await;
+    close(streams).await;
+    assert_eq!(reader.texts(1).await, ["kept=yes"]);
+}
+
 #[test]
 fn every_kind_of_window_must_state_its_grace_period() {
     let builder = StreamsBuilder::new();

@@ -1,6 +1,8 @@
 //! The loop of one stream thread: poll, process, commit. `commit` has the last step, `tasks` starts and stops its tasks, `offsets`
-//! finds where they start, `gaps` stops at deleted input, `watermarks` keeps them in event-time order, and `recovery` handles failures.
+//! finds where they start, `gaps` stops at deleted input, `backlogs` recovers compacted tombstones, `watermarks` keeps them in event-time
+//! order, and `recovery` handles failures.
 
+mod backlogs;
 mod commit;
 mod gaps;
 mod offsets;
@@ -206,6 +208,7 @@ impl Worker {
             self.reconcile().await?;
         }
         self.start_restored().await?;
+        self.check_backlogs().await?;
         self.observe();
         self.process().await?;
         if self.is_commit_due() {
@@ -266,7 +269,7 @@ impl Worker {
         for run in runs(&tolerate(polled)?) {
             let task = self.instance.task_of(run[0].topic_partition()).and_then(|task| self.running.get_mut(&task));
             let active = task.expect("only the partitions of running tasks are resumed");
-            active.enqueue(run, self.instance.watermarks.now())?;
+            active.enqueue(&self.instance, run)?;
             active.regulate(&self.consumer)?;
         }
         Ok(())
@@ -350,7 +353,8 @@ impl Worker {
         if now >= self.purge_at && self.purge.as_ref().is_none_or(JoinHandle::is_finished) {
             self.purge_at = now + config.purge_interval;
             let partitions = self.running.values().flat_map(ActiveTask::partitions).filter(|(partition, _)| self.is_repartition(partition));
-            let mut before = BTreeMap::from_iter(partitions.filter_map(|(partition, committed)| Some((partition.clone(), committed?))));
+            let mut before =
+                BTreeMap::from_iter(partitions.filter_map(|(partition, committed)| Some((partition.clone(), committed?.offset))));
             before.extend(self.running.values_mut().flat_map(|active| active.retention.take_expired(&active.task)));
             self.purge = (!before.is_empty()).then(|| tokio::spawn(purge(self.admin.clone(), before)));
         }

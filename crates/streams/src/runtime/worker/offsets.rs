@@ -1,5 +1,6 @@
 //! Finds the offsets that a thread's new tasks start at.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -15,11 +16,18 @@ use crate::runtime::{changelogs, losses, topics, usage};
 /// The least time between two checks of whether the group has offsets in all partitions.
 const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 
+#[derive(Default)]
+pub(super) struct Starts {
+    /// A partition that is missing has no committed offset.
+    pub(super) committed: Offsets,
+    /// The ends of the partitions whose backlog a run that crashed may have passed through a table's filter.
+    pub(super) repeats_until: BTreeMap<TopicPartition, i64>,
+}
+
 impl Worker {
-    /// A partition that is missing from the result has no committed offset.
-    pub(super) async fn starting_offsets(&self, inputs: &[TopicPartition]) -> Result<Offsets> {
+    pub(super) async fn starting_offsets(&self, inputs: &[TopicPartition]) -> Result<Starts> {
         if inputs.is_empty() {
-            return Ok(Offsets::new());
+            return Ok(Starts::default());
         }
         let environment = &self.instance.environment;
         // Before the lookup, so that an offset which is committed meanwhile does not count as lost.
@@ -32,12 +40,24 @@ impl Worker {
             return Err(losses::lacks_offsets(environment, &lost));
         }
         self.rewind_recreated_topics(&mut committed).await?;
+        let repeats_until = self.ends_of_repeats(&committed).await?;
         let new = Vec::from_iter(inputs.iter().filter(|partition| !committed.contains_key(partition)));
         if !new.is_empty() && !environment.config.exactly_once && environment.graph.internal_topics().next().is_some() {
             committed.extend(self.commit_first_offsets(&new).await?);
         }
         self.instance.note_offsets(committed.keys());
-        Ok(committed)
+        Ok(Starts { committed, repeats_until })
+    }
+
+    /// No run has processed a partition without a `committed` offset (W8).
+    async fn ends_of_repeats(&self, committed: &Offsets) -> Result<BTreeMap<TopicPartition, i64>> {
+        let environment = &self.instance.environment;
+        if environment.config.exactly_once || !environment.graph.has_table_filter || committed.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let mut ends = changelogs::offsets(&self.admin, &Vec::from_iter(committed.keys().cloned()), OffsetSpec::Latest).await?;
+        ends.retain(|partition, end| committed[partition].offset < *end);
+        Ok(ends)
     }
 
     /// Whether the group will have an offset in every partition that tasks read, once this thread has committed its `positions`. Offsets
@@ -54,14 +74,16 @@ impl Worker {
         for (topic, _) in environment.graph.subtopologies.iter().flat_map(|part| &part.sources) {
             missing.extend((0..self.instance.topics.counts[*topic]).map(|index| TopicPartition::new(&environment.topics[*topic], index)));
         }
+        // `losses` must tell the offsets that the coordinator stores in empty partitions from those that a tool has set.
+        let counts = |metadata: &str| !environment.config.exactly_once || usage::stream_time(metadata).is_some();
         let own = Vec::from_iter(self.running.values().flat_map(ActiveTask::partitions));
-        missing.retain(|partition| !own.iter().any(|(it, committed)| *it == partition && committed.is_some()));
+        missing.retain(|partition| !own.iter().any(|(it, committed)| *it == partition && committed.is_some_and(|at| counts(&at.metadata))));
         let is_in_commit = |partition: &TopicPartition| positions.contains_key(partition) && own.iter().any(|(it, _)| *it == partition);
         if !missing.iter().all(is_in_commit) && Instant::now() >= self.survey_at {
             self.survey_at = Instant::now() + SURVEY_INTERVAL;
             // After a failure, the offsets only record less.
             let committed = self.admin.list_group_offsets(&environment.config.application_id).await.unwrap_or_default();
-            missing.retain(|partition| !committed.contains_key(partition));
+            missing.retain(|partition| !committed.get(partition).is_some_and(|at| counts(&at.metadata)));
         }
         // The commit may fail, so its own offsets count only for it.
         self.instance.has_all_offsets.fetch_or(missing.is_empty(), Ordering::Relaxed);

@@ -9,6 +9,7 @@ use milena_support::lock;
 use tokio::time::Instant;
 
 use super::Worker;
+use super::offsets::Starts;
 use crate::runtime::active::ActiveTask;
 use crate::runtime::changelogs::Replica;
 use crate::runtime::queries::Locations;
@@ -28,6 +29,8 @@ pub(super) struct Follower {
     pub(super) changelogs: Vec<TopicPartition>,
     /// For a task that will run once restored, its input partitions with their committed offsets. `None` for a standby.
     inputs: Option<BTreeMap<TopicPartition, Option<CommittedOffset>>>,
+    /// See [`Starts::repeats_until`].
+    repeats_until: BTreeMap<TopicPartition, i64>,
     retention: Retention,
 }
 
@@ -120,7 +123,7 @@ impl Worker {
     async fn follow(&mut self, leases: Vec<(TaskId, Lease)>) -> Result<()> {
         let environment = self.instance.environment.clone();
         let inputs = Vec::from_iter(leases.iter().filter_map(|(task, _)| self.assigned.get(task)).flatten().cloned());
-        let committed = self.starting_offsets(&inputs).await?;
+        let Starts { committed, mut repeats_until } = self.starting_offsets(&inputs).await?;
         let (mut replicas, mut followers) = (Vec::new(), Vec::new());
         for (task, lease) in leases {
             let mut changelogs = Vec::new();
@@ -135,7 +138,8 @@ impl Worker {
             }
             let with_offset = |partition: &TopicPartition| (partition.clone(), committed.get(partition).cloned());
             let inputs = self.assigned.get(&task).map(|partitions| partitions.iter().map(with_offset).collect());
-            followers.push((task, Follower { lease, changelogs, inputs, retention: Retention::default() }));
+            let repeats_until = repeats_until.extract_if(.., |partition, _| self.instance.task_of(partition) == Some(task)).collect();
+            followers.push((task, Follower { lease, changelogs, inputs, repeats_until, retention: Retention::default() }));
         }
         // Registered first, so that a rollback after a failure below stops following them all.
         let added = Vec::from_iter(followers.iter().map(|(task, _)| *task));
@@ -158,7 +162,7 @@ impl Worker {
         let is_ready =
             |follower: &Follower| follower.is_restoring() && follower.changelogs.iter().all(|partition| remaining[partition] == 0);
         for id in Vec::from_iter(self.followers.iter().filter(|(_, follower)| is_ready(follower)).map(|(id, _)| *id)) {
-            let Follower { lease, changelogs, inputs, retention } = self.followers.remove(&id).expect("listed above");
+            let Follower { lease, changelogs, inputs, repeats_until, retention } = self.followers.remove(&id).expect("listed above");
             let inputs = inputs.expect("the task is restoring");
             self.changelogs.unfollow(&changelogs)?;
             let missed = self.missed_deletions(id, &lease, &inputs).await?;
@@ -175,11 +179,9 @@ impl Worker {
             let _runtime = self.instance.environment.application_runtime.enter();
             let task = caught(|| Ok(Task::new(id, self.instance.environment.clone(), &lease.backends, self.outbox.clone(), &self.wake)))?;
             let mut active = ActiveTask::start(&self.instance, task, (lease, retention), &inputs)?;
+            active.expect_repeats(repeats_until);
             for Deletions { table, keys } in missed {
-                let (topic, rows) = (&self.instance.environment.topics[table.topic], keys.len());
-                let risk = "their times are lost, so the records in the backlog that preceded these deletes join no row either";
-                tracing::warn!(task = %id, topic, rows, risk, "compacted_tombstones_applied");
-                keys.into_iter().try_for_each(|key| active.task.delete_row(&table, key))?;
+                tombstones::apply(&active.task, &table, keys)?;
             }
             active.regulate(&self.consumer)?;
             self.running.insert(id, active);
@@ -206,7 +208,7 @@ impl Worker {
             let has_inherited_rows = tombstones::has_inherited_rows(backend, Some(committed))?;
             let table = tombstones::Table { source, input, backend, has_inherited_rows };
             let keys = table.deleted_keys(&admin, async || self.keep_polling().await).await?;
-            missed.extend((!keys.is_empty()).then(|| Deletions { table: input.clone(), keys }));
+            missed.push(Deletions { table: input.clone(), keys });
         }
         Ok(missed)
     }

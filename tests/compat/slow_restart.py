@@ -18,7 +18,8 @@ SECONDS_UNTIL_THE_STOP = 15
 def check(binary: str, node: Path) -> None:
     def start(*words: str | Path) -> subprocess.Popen[str]:
         options = ["--allow-downtime", "--state", node / "state.json", "-b", (node / "address").read_text()]
-        return subprocess.Popen([binary, "cluster", "rolling-restart", *options, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        command = [binary, "cluster", "rolling-restart", *options, *words]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def expect(tool: subprocess.Popen[str], code: int, words: str) -> None:
         output = tool.communicate(timeout=180)[0]

@@ -116,7 +116,7 @@ def expired_copies(site: Site) -> None:
     redpanda.create("readings")
     redpanda.write("readings", *backfill())
     # Milena's tool refuses a role, because it matches no client here.
-    grant = ["--allow-principal", "User:*", "--allow-principal", "RedpandaRole:readers", "--operation", "Read", "--operation", "DescribeConfigs"]
+    grant = "--allow-principal User:* --allow-principal RedpandaRole:readers --operation Read --operation DescribeConfigs".split()
     arguments = ["--bootstrap-server", redpanda.cluster.bootstrap, "--add", *grant, "--topic", "readings"]
     subprocess.run(reference_kafka.java("org.apache.kafka.tools.AclCommand", *arguments), check=True, capture_output=True)
     for topic, retention_ms in ("old", 7 * DAY_MS), ("overdue", 20_000):

@@ -139,7 +139,7 @@ fn the_conflict_of_a_rehearsed_group_outlasts_a_restart_and_a_split() {
         let link = command(target, links::promote("first")).await.unwrap();
         assert!(!link.is_finished() && has_conflict(&link), "{link:?}");
 
-        let mut remedy = OffsetDeleteRequest { group_id: "g".to_owned(), topics: vec![Default::default()], ..Default::default() };
+        let mut remedy = OffsetDeleteRequest { group_id: "g".to_owned(), topics: vec![Default::default()] };
         remedy.topics[0].name = "a".to_owned();
         remedy.topics[0].partitions = vec![Default::default()];
         assert_eq!(call(target, &remedy, 0).await.error_code, 0);

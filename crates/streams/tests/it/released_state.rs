@@ -14,7 +14,8 @@ use milena_testkit::TestBroker;
 use crate::fixture::{Output, close, ms};
 
 /// Each with the name that pins the topic before `join_table`. Release 0.1.0 numbered that topic. The broker of a sample can be a later one.
-const SAMPLES: [(&str, Option<&str>); 3] = [("0.1.0", Some("KSTREAM-JOIN-0000000023")), ("0.5.0", None), ("0.11.0", None)];
+const SAMPLES: [(&str, Option<&str>); 4] =
+    [("0.1.0", Some("KSTREAM-JOIN-0000000023")), ("0.5.0", None), ("0.11.0", None), ("0.12.0", None)];
 const TOPICS: [&str; 5] = ["customers", "regions", "orders", "payments", "out"];
 
 /// Has a store of each kind. An order's value is its customer, and a customer's value is its region.

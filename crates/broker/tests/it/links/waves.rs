@@ -1,5 +1,6 @@
 //! Links whose selection changes, and migrations in several waves.
 
+use milena_engine::log::marks;
 use milena_protocol::messages::offset_delete_request::OffsetDeleteRequest;
 
 use super::*;
@@ -118,6 +119,20 @@ fn a_group_that_was_rehearsed_here_and_goes_on_in_the_source_is_an_obstacle() {
 }
 
 #[test]
+fn a_kept_directory_has_its_conflict_and_the_arrival_of_its_copy() {
+    simulate(35, async {
+        let image = with_kept_target("conflict").await.target.inspect(TARGET, |server| server.broker().node.image()).unwrap();
+        assert_eq!(Vec::from_iter(image.linked_topics(NAME)[0].conflicts()), ["g"]);
+        assert!(image.gates_in_use().any(|gate| gate.title == "stored conflicts of links"));
+        let kept = files(&Disk::Real.read(&folder().join("link/conflict.tar.zst")).unwrap());
+        let disk = milena_os::Os::in_memory().disk;
+        write_all(&disk, &kept);
+        assert_eq!(marks::parse_arrivals(&disk.read(&Path::new("/data").join(marks::ARRIVALS)).unwrap()).unwrap().len(), 2);
+    });
+}
+
+/// `KEEP_LINK_CONFLICT=NAME` writes this build's directory to `golden/formats/link`.
+#[test]
 fn the_conflict_of_a_rehearsed_group_outlasts_a_restart_and_a_split() {
     simulate(35, async {
         let mut pair = Pair::linked(&["a", "b"]).await;
@@ -131,6 +146,9 @@ fn the_conflict_of_a_rehearsed_group_outlasts_a_restart_and_a_split() {
         pair.until("the conflict", has_conflict).await;
 
         pair.target.stop(TARGET).await;
+        if let Ok(name) = std::env::var("KEEP_LINK_CONFLICT") {
+            keep(&pair.target, &name);
+        }
         pair.target.restart(TARGET).await;
         pair.until("the conflict after the restart", has_conflict).await;
         let target = &pair.target;

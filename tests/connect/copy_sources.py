@@ -315,7 +315,8 @@ def postgres_shared_publication(site: Site) -> None:
         pipeline.put(name, default_mode | {"topic.prefix": name, "slot.name": name} | options)
 
     def wait_for_ids(topic: str, count: int) -> None:
-        until(topic, lambda: len({record["payload"]["after"]["id"] for record in pipeline.records(topic)}) == count)
+        # The markers of a faithful copy have no row.
+        until(topic, lambda: len({row["id"] for record in pipeline.records(topic) if (row := record["payload"].get("after"))}) == count)
 
     start("shop", {"faithful.copy": "true", "schema.include.list": "public"})
     wait_for_ids("shop.public.orders", 1)

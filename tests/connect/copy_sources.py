@@ -315,8 +315,11 @@ def postgres_shared_publication(site: Site) -> None:
         pipeline.put(name, default_mode | {"topic.prefix": name, "slot.name": name} | options)
 
     def wait_for_ids(topic: str, count: int) -> None:
-        # The markers of a faithful copy have no row.
-        until(topic, lambda: len({row["id"] for record in pipeline.records(topic) if (row := record["payload"].get("after"))}) == count)
+        def ids() -> set[int]:
+            # The markers of a faithful copy have no row.
+            return {row["id"] for record in pipeline.records(topic) if record and (row := record["payload"]["after"])}
+
+        until(topic, lambda: len(ids()) == count)
 
     start("shop", {"faithful.copy": "true", "schema.include.list": "public"})
     wait_for_ids("shop.public.orders", 1)

@@ -245,8 +245,8 @@ def postgres_refused_copies(site: Site) -> None:
     database.sql('CREATE UNLOGGED TABLE "it\'s, a cache" (id int PRIMARY KEY)')
     exclusions = ["--source-option", "column.exclude.list=public.shapes.c0"]
     exclusions += ["--target-option", "field.exclude.list=sql.public.shapes:c1"]
-    # As `bytea`, a box and a path lose the extension that names their type.
-    exclusions += ["--target-option", "inexact.fields=c2,c3"]
+    # As `bytea`, a box, a path and a polygon lose the extension that names their type.
+    exclusions += ["--target-option", "inexact.fields=c2,c3,c5"]
     copy.start(*exclusions)
     copy.wait_for("Warning: these tables are unlogged")
     copy.wait_for("Copying ")

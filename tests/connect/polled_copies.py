@@ -116,8 +116,10 @@ def mysql_replica(site: Site) -> None:
     primary.sql("ALTER TABLE t ADD made year DEFAULT 2024; INSERT INTO t (n) VALUES (1), (2)")
     until("the replica", lambda: replica.attempt("SELECT count(*) FROM t").stdout.strip() == "2")
     pipeline = Pipeline(site, replica, exactly_once=False)
-    for name, mode in (("id", BY_ID), ("time", BY_TIME)):
+    for name, mode, remedy in (("id", BY_ID, "late.commit.wait.ms"), ("time", BY_TIME, "timestamp.delay.interval.ms")):
         poll(pipeline, name, mode | {"table.whitelist": "t"})
+        pipeline.wait_for_failure(name, remedy)
+        poll(pipeline, name, mode | {"table.whitelist": "t", remedy: "1000"})
     expect(pipeline, ["id.t", "time.t"], [1, 2])
     replica.sql("CREATE TABLE t (id int PRIMARY KEY, made year)", "target")
     sink(pipeline, "id.t", "t", {})

@@ -75,9 +75,9 @@ def main() -> None:
 
     agree("binary", EVERY_BYTE, base64.b64encode(EVERY_BYTE).decode())
     agree("json", b'{"z":[1,null],"a":"\\u00e9"}', {"z": [1, None], "a": "é"})
-    # The bytes of this decimal are the digits "12".
-    order = {"id": 2**62, "note": "é", "price": decimal.Decimal("125.94"), "raw": b"\xff"}
-    standard = {"id": 2**62, "note": {"string": "é"}, "price": "12", "raw": "\xff"}
+    # The bytes of this decimal are the characters "1z".
+    order = {"id": 2**62, "note": "é", "price": decimal.Decimal("126.66"), "raw": b"\xff"}
+    standard = {"id": 2**62, "note": {"string": "é"}, "price": "1z", "raw": "\xff"}
     agree("avro", AvroSerializer(REGISTRY, AVRO)(order, context("avro")), standard, value_schema=AVRO)
     serializer = JSONSerializer(JSON_SCHEMA, REGISTRY, json_encode=lambda value: json.dumps(value, separators=(",", ":")))
     agree("jsonschema", serializer({"id": 7}, context("jsonschema")), {"id": 7}, value_schema=JSON_SCHEMA)

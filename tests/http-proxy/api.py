@@ -87,6 +87,8 @@ def commits(site: Site) -> None:
     _, brief = standalone(site, node.bootstrap, "-X", "http.proxy.consumer.timeout.ms=2000", "-X", "http.proxy.commit.offset=next")
     http.produce("t", 0, 1, 2, 3).expect()
     watcher = http.instance("g", "watcher")
+    for topic, partition, code in (("absent", 0, 40401), ("t", 1, 40402)):
+        watcher.call("POST", "/offsets", {"offsets": [{"topic": topic, "partition": partition, "offset": 0}]}).expect(404, code)
 
     expiring = brief.instance("g", "a", "t")
     assert expiring.values("timeout=30000&max_bytes=1") == [0] and expiring.values("max_bytes=1") == [1]

@@ -8,7 +8,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
+use milena_client::{CommittedOffset, Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
 use serde_json::{Value, json};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{sleep, sleep_until, timeout};
@@ -172,7 +172,7 @@ impl Instance {
             Command::Subscription => Ok(json!({ "topics": self.topics() }).into()),
             Command::Assignment => Ok(json!({ "partitions": Vec::from_iter(self.consumer.assignment().iter().map(to_json)) }).into()),
             Command::CommitPositions => self.consumer.commit().await.map(|()| json!([]).into()).map_err(Into::into),
-            Command::Commit(offsets) => self.consumer.commit_offsets(offsets).await.map(|()| json!([]).into()).map_err(Into::into),
+            Command::Commit(offsets) => commit(&self.consumer, &clients, offsets).await,
             Command::Committed(partitions) => committed(&self.consumer, &partitions).await,
             Command::Seek(seek) => self.seek(seek).await,
         };
@@ -354,6 +354,20 @@ fn short_prefix(records: &[ConsumerRecord]) -> &[ConsumerRecord] {
         total >= SHORT_RESPONSE_BYTES
     });
     last.map_or(records, |last| &records[..=last])
+}
+
+/// The client would retry the commit of an unknown partition until its timeout, and the instance would serve nothing meanwhile.
+async fn commit(consumer: &Consumer, clients: &Clients, offsets: Vec<(TopicPartition, CommittedOffset)>) -> Result<Reply> {
+    let assigned: BTreeSet<TopicPartition> = consumer.assignment().into_iter().collect();
+    let others: BTreeSet<&TopicPartition> = offsets.iter().map(|(partition, _)| partition).filter(|it| !assigned.contains(it)).collect();
+    for partitions in Vec::from_iter(others).chunk_by(|first, second| first.topic() == second.topic()) {
+        let count = clients.admin.describe_topic(partitions[0].topic()).await?.partitions.len();
+        if let Some(unknown) = partitions.iter().find(|it| !usize::try_from(it.partition()).is_ok_and(|index| index < count)) {
+            return Err(Code::PartitionNotFound.because(format_args!("The partition {unknown} does not exist")));
+        }
+    }
+    consumer.commit_offsets(offsets).await?;
+    Ok(json!([]).into())
 }
 
 async fn committed(consumer: &Consumer, partitions: &[TopicPartition]) -> Result<Reply> {

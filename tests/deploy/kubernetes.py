@@ -112,7 +112,8 @@ class Kubelet(threading.Thread):
             if started:
                 del self.running[metadata["uid"]]
                 if "MILENA_NODE_ID" in started.container.environment:
-                    self.deletions.append((metadata["name"], [name for name in self.nodes() if not get(f"http://{name}:9404/ready")]))
+                    unready = [name for name in self.nodes() if get(f"http://{name}:9404/ready") is None]
+                    self.deletions.append((metadata["name"], unready))
                 started.stop()
             self.plane.call("DELETE", path, {"gracePeriodSeconds": 0, "preconditions": {"uid": metadata["uid"]}})
         elif "nodeName" not in pod["spec"]:

@@ -33,6 +33,7 @@ class Authority:
         cluster.execute(*NEW_CERTIFICATE, "-subj", "/CN=nodes", "-addext", usage, "-keyout", self.key, "-out", self.certificate)
         cluster.execute(
             *(*NEW_CERTIFICATE[:-1], str(days), "-subj", "/CN=node-any", "-addext", "subjectAltName=IP:127.0.0.1"),
+            *("-addext", "basicConstraints=CA:FALSE"),
             *("-CA", self.certificate, "-CAkey", self.key, "-keyout", self.store, "-out", self.issued),
         )
         self.store.write_text(self.store.read_text() + self.issued.read_text())

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 
 from capture import Pipeline
+from capture_alert import CaptureAlert
 from capture_changes import Postgres18
 from databases import Database, MariaDb, Postgres, for_each
 from default_values import sink, trace
@@ -78,6 +79,7 @@ def standby_down(site: Site) -> None:
     sink(pipeline, "out", pipeline.topic("orders"), {"faithful.copy": "true"})
     query = "SELECT id FROM orders ORDER BY id"
     pipeline.wait_for_copy(query)
+    alert = CaptureAlert(pipeline)
     database.sql("SELECT pg_create_physical_replication_slot('standby', true)")
     database.sql("ALTER SYSTEM SET synchronized_standby_slots = 'standby'; SELECT pg_reload_conf(), pg_sleep(1)")
 
@@ -89,11 +91,13 @@ def standby_down(site: Site) -> None:
     until("the stall", write_and_check)
     assert time.monotonic() - began < 45 and database.sql(query, "target") == ["0"]
     assert pipeline.metric("stalled") == 1 and pipeline.metric("lag_milliseconds") >= 30_000
+    alert.wait_until_it_fires()
     database.sql("ALTER SYSTEM RESET synchronized_standby_slots; SELECT pg_reload_conf()")
     pipeline.wait_for_copy(query)
     until("the end of the stall", lambda: not trace(pipeline, "in"))
     time.sleep(45)
     assert pipeline.log().count("task_stalled") == 1 and pipeline.metric("lag_milliseconds") == 0, "an idle log is no stall"
+    assert not alert.is_active()
     stop(pipeline.worker)
 
 

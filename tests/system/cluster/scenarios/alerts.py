@@ -34,6 +34,8 @@ KAFKA_ALERTS = {
     "KafkaOffline": "sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0",
     "KafkaNoController": "sum(kafka_controller_kafkacontroller_activecontrollercount) != 1",
 }
+# tests/connect/capture_alert.py fires and ends these.
+ALERTS_OF_DATABASES = {"MilenaCaptureBehind"}
 MEMBERS = """
 import sys
 from confluent_kafka import Consumer
@@ -404,7 +406,7 @@ def alerts_fire(context: Context) -> None:
     faults.of_a_restored_leader()
     faults.of_overload()
     faults.of_disks()
-    shipped = set(re.findall(r"alert: (\w+)", RULES.read_text()))
+    shipped = set(re.findall(r"alert: (\w+)", RULES.read_text())) - ALERTS_OF_DATABASES
     check(shipped <= faults.fired, f"no fault for {shipped - faults.fired}")
     check(shipped <= faults.ended, f"no remedy for {shipped - faults.ended}")
     print(f"  all {len(shipped)} alerts fired and ended")

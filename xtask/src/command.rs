@@ -50,7 +50,7 @@ pub(crate) fn built(root: &Path, package: &str) -> Result<PathBuf> {
 
 /// Builds `milena-bench` and the Streams examples in release mode, and returns the profile's directory.
 ///
-/// Both depend on the broker. Separate commands would select different features and compile it twice.
+/// Separate commands would select different features, and compile their shared dependencies twice.
 pub(crate) fn optimized_helpers(root: &Path) -> Result<PathBuf> {
     let targets = ["--bin=milena-bench", "--example=word_count", "--example=windowed_join", "--example=async_lookup"];
     cargo(root, &[&["build", "--release", "--quiet", "--package=milena-bench", "--package=milena-streams"], &targets[..]].concat())?;

@@ -58,8 +58,8 @@ pub(super) fn keep_program(root: &Path, program: &Path, name: &str) -> Result<Pa
 }
 
 pub(super) fn copy_program(program: &Path, copy: &Path) -> Result<()> {
-    // A rename succeeds even while a process runs the previous copy.
-    let partial = copy.with_extension("partial");
+    // A rename succeeds even while a process runs the previous copy. Runs that start at once each write their own file.
+    let partial = copy.with_extension(format!("partial-{}", std::process::id()));
     std::fs::copy(program, &partial).with_context(|| program.display().to_string())?;
     Ok(std::fs::rename(&partial, copy)?)
 }

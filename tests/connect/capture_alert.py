@@ -1,25 +1,14 @@
 """The shipped alert for change capture, in a real Prometheus. `postgres18_standby_down` has its other cause, a stall."""
 
-import contextlib
 from collections.abc import Callable
-from pathlib import Path
 
 from capture import Pipeline
 from databases import Postgres
 from rig import broker
 from rig.cluster.prometheus import RULES, Prometheus, accelerated
-from rig.cluster.support import Context
 from rig.servers import Site, stop, until
 
 ALERT = "MilenaCaptureBehind"
-
-
-class Scope(Context):
-    """The part of a cluster scenario's context that Prometheus uses."""
-
-    def __init__(self, directory: Path) -> None:
-        contextlib.ExitStack.__init__(self)
-        self.directory = directory
 
 
 class CaptureAlert:
@@ -27,8 +16,7 @@ class CaptureAlert:
 
     def __init__(self, pipeline: Pipeline) -> None:
         site, worker = pipeline.site, pipeline.rest.url.removeprefix("http://")
-        context = site.stack.enter_context(Scope(site.directory))
-        self.prometheus = Prometheus(context, broker.free_port(), accelerated(RULES.read_text()), {"connect": [worker]})
+        self.prometheus = Prometheus(site.stack, site.directory, broker.free_port(), accelerated(RULES.read_text()), {"connect": [worker]})
         assert not self.is_active(), "the alert is active without a fault"
 
     def is_active(self) -> bool:

@@ -1,4 +1,5 @@
 """A real Prometheus on loopback that scrapes nodes and evaluates alert rules, and direct scrapes."""
+import contextlib
 import json
 import re
 import subprocess
@@ -8,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from rig import packages
-from rig.cluster.support import Context, wait_for
+from rig.cluster.support import wait_for
 
 if TYPE_CHECKING:
     from rig.cluster.nodes import Cluster, Node
@@ -54,18 +55,18 @@ def accelerated(rules: str) -> str:
 
 
 class Prometheus:
-    def __init__(self, context: Context, port: int, rules: str, jobs: dict[str, list[str]]) -> None:
-        (context.directory / "rules.yml").write_text(rules)
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, port: int, rules: str, jobs: dict[str, list[str]]) -> None:
+        (directory / "rules.yml").write_text(rules)
         config = {
             "global": {"scrape_interval": "3s", "evaluation_interval": "1s"},
             "rule_files": ["rules.yml"],
             "scrape_configs": [{"job_name": job, "static_configs": [{"targets": targets}]} for job, targets in jobs.items()],
         }
-        (context.directory / "prometheus.yml").write_text(json.dumps(config))
-        log = context.enter_context((context.directory / "prometheus.log").open("wb"))
+        (directory / "prometheus.yml").write_text(json.dumps(config))
+        log = stack.enter_context((directory / "prometheus.log").open("wb"))
         command = [str(binary()), f"--web.listen-address=127.0.0.1:{port}", "--storage.tsdb.path=prometheus"]
-        process = context.enter_context(subprocess.Popen(command, stdout=log, stderr=log, cwd=context.directory))
-        context.callback(process.kill)
+        process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log, cwd=directory))
+        stack.callback(process.kill)
         self.url, count = f"http://127.0.0.1:{port}", sum(map(len, jobs.values()))
         wait_for("Prometheus", lambda: get(f"{self.url}/-/ready"))
         wait_for("the first scrapes", lambda: self.value("sum(up)") == count)

@@ -82,7 +82,8 @@ class Faults:
         self.single = self.start_single_node()
         kafka_rules = "".join(f"      - {json.dumps({'alert': name, 'expr': rule, 'for': '2s'})}\n" for name, rule in KAFKA_ALERTS.items())
         jobs = {"cluster": targets(cluster), "single": [self.single.options["metrics.listener"]], "others": [self.registry, self.connect]}
-        self.prometheus = Prometheus(context, cluster.network.port(), accelerated(RULES.read_text()) + kafka_rules, jobs)
+        rules = accelerated(RULES.read_text()) + kafka_rules
+        self.prometheus = Prometheus(context, context.directory, cluster.network.port(), rules, jobs)
         self.fired: set[str] = set()
         self.ended: set[str] = set()
 
@@ -417,7 +418,7 @@ def alerts_stay_quiet(context: Context) -> None:
     cluster = monitored_cluster(context, {})
     cluster.format_and_start()
     workload = start_workload(context, cluster)
-    prometheus = Prometheus(context, cluster.network.port(), RULES.read_text(), {"cluster": targets(cluster)})
+    prometheus = Prometheus(context, context.directory, cluster.network.port(), RULES.read_text(), {"cluster": targets(cluster)})
     for node in [*cluster.nodes.values()] * 2:
         time.sleep(10)
         node.stop()
@@ -452,7 +453,7 @@ def alerts_without_commits(context: Context) -> None:
         wait_for("an assignment", lambda it=consumer: it.poll(0.1) or it.assignment())
     # New records age in real time. The limit stays well above the 5 s between two commits.
     rules = RULES.read_text().replace("[5m]) > 600", "[5m]) > 20")
-    prometheus = Prometheus(context, cluster.network.port(), accelerated(rules), {"cluster": targets(cluster)})
+    prometheus = Prometheus(context, context.directory, cluster.network.port(), accelerated(rules), {"cluster": targets(cluster)})
 
     def fired() -> set[str]:
         producer.produce("busy", "new", partition=0)
@@ -548,7 +549,7 @@ def alert_for_rebalances(context: Context) -> None:
     rule = re.search(r"alert: MilenaGroupRebalancing\n.*\n +expr: (.*)\n +for: 1h\n", RULES.read_text())
     assert rule, "the rule has changed"
     port = new_cluster(context).network.port()
-    prometheus = Prometheus(context, port, "groups: []", {"itself": [f"127.0.0.1:{port}"]})
+    prometheus = Prometheus(context, context.directory, port, "groups: []", {"itself": [f"127.0.0.1:{port}"]})
     minute = f"floor(vector((time() - {int(time.time()) - 7200}) / 60))"
     for epoch, fires in ((f"2 * clamp({minute}, 10, 55)", False), (f"floor({minute} / 6)", True)):
         condition = re.sub(r"milena_group_epoch\[(\w+)\]", rf"({epoch})[\1:1m]", rule[1])

@@ -436,8 +436,8 @@ fn start_registry(registry: registry::Pending, config: &BrokerConfig, server: &S
 /// After a failure, the broker keeps running.
 fn start_http_proxy(proxy: http_proxy::Pending, config: &BrokerConfig, server: &Server) -> Option<http_proxy::Running> {
     let broker = std::sync::Arc::downgrade(server.broker());
-    let proxy = proxy.healthy_while(move || broker.upgrade().is_some_and(|broker| broker.node.cluster.is_in_contact()));
-    let started = proxy.start(&embedded::bootstrap_for(config, server.addresses()).unwrap_or_default());
+    let is_healthy = move || broker.upgrade().is_some_and(|broker| broker.node.cluster.is_in_contact());
+    let started = proxy.start_in_node(&embedded::bootstrap_for(config, server.addresses()).unwrap_or_default(), is_healthy);
     started.inspect_err(|error| tracing::error!(error = format!("{error:#}"), "http_proxy_start_failed")).ok()
 }
 

@@ -28,8 +28,8 @@ pub(crate) fn bind_beside_nodes(_: u16, _: Option<&str>, _: &[String]) -> anyhow
 }
 
 impl Pending {
-    pub(crate) fn healthy_while(self, _: impl Fn() -> bool) -> Self {
-        self
+    pub(crate) fn start_in_node(self, _: &str, _: impl Fn() -> bool) -> anyhow::Result<Running> {
+        match self {}
     }
 
     pub(crate) fn start(self, _: &str) -> anyhow::Result<Running> {

@@ -103,9 +103,9 @@ pub(crate) fn bind_beside_nodes(port: u16, registry_urls: Option<&str>, override
 }
 
 impl Pending {
-    /// See [`HttpProxy::healthy_while`].
-    pub(crate) fn healthy_while(self, is_healthy: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self { proxy: self.proxy.healthy_while(is_healthy), ..self }
+    /// As [`Self::start`], with the check of [`HttpProxy::healthy_while`].
+    pub(crate) fn start_in_node(self, servers: &str, is_healthy: impl Fn() -> bool + Send + Sync + 'static) -> anyhow::Result<Running> {
+        Self { proxy: self.proxy.healthy_while(is_healthy), ..self }.start(servers)
     }
 
     /// Connects to `bootstrap_servers` unless the proxy's options name other brokers.

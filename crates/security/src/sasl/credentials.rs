@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-#[cfg(feature = "scram")]
 use milena_support::lock;
 
+#[cfg(feature = "scram")]
 use super::scram;
 use super::{Mechanism, Nonce, SaslError, Verdicts, oauthbearer};
 use crate::oauth::{FetchError, TokenSource};

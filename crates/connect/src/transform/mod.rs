@@ -99,6 +99,7 @@ impl Chain {
 }
 
 /// Whether the connector's transforms may change a record's topic. One that is not Kafka's counts as a router.
+#[cfg(feature = "mirror")]
 pub(crate) fn may_route(config: &Config) -> bool {
     let plugins = Plugins::builtin();
     let keeps_topic = |alias: &str| {

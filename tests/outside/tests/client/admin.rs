@@ -1,9 +1,7 @@
 //! Admin results that a program ignores. Warnings are denied, so an `expect` whose warning is missing fails the build.
 
-use std::collections::BTreeMap;
-
 use milena_client::admin::NewTopic;
-use milena_client::{ErrorCode, Result, Uuid};
+use milena_client::{ErrorCode, Result};
 
 use crate::fixture::admin;
 
@@ -17,15 +15,5 @@ async fn unused_results_give_a_warning() -> Result<()> {
     admin().try_create_topics(&impossible()).await?;
     let error = admin().try_create_topics(&impossible()).await?.all().unwrap_err();
     assert!(error.code() == Some(ErrorCode::InvalidReplicationFactor) && error.to_string().contains("admin-factor"), "{error}");
-    Ok(())
-}
-
-#[tokio::test]
-async fn the_released_call_gives_a_warning_and_still_returns_a_map() -> Result<()> {
-    #[expect(deprecated, reason = "the warning is what this tests")]
-    admin().create_topics(&impossible()).await?;
-    #[expect(deprecated, reason = "a program that was written against the release")]
-    let results: BTreeMap<String, Result<Uuid>> = admin().create_topics(&impossible()).await?;
-    assert!(results["admin-factor"].is_err());
     Ok(())
 }

@@ -110,6 +110,11 @@ def has_members(site: Site, region: Region) -> bool:
     return "billing" in active or "scoring" in active
 
 
+def has_transactions(site: Site, region: Region) -> bool:
+    listed = json.loads(site.tool("transactions", "list", "--output", "json", *region.at))
+    return any(it["state"] in ("Ongoing", "PrepareCommit", "PrepareAbort") for it in listed)
+
+
 def values_of(load: Load, events: Records) -> set[str]:
     return {events[place][1] for place in load.consumed if place in events}
 
@@ -214,6 +219,8 @@ def disaster(site: Site, way: str, *, tiered: bool, secured: bool = False) -> No
     assert ("topics undelete" in preview) == (way == "link"), preview
     until("the old primary's registry", lambda: primary.has_schema(lost_id, "id", "lost"))
     site.tool(*page.words("schemas import --from http://primary:8081 --registry http://standby:8081 --id 42")[:-1], str(lost_id))
+    # The command cannot see a transaction that was killed before its first record, and would refuse if its markers arrived meanwhile.
+    until("the end of the killed transactions", lambda: not has_transactions(site, primary))
     if way == "link":
         page.run(f"{reverse} --accept-loss --execute")
     else:

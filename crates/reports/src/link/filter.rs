@@ -4,7 +4,8 @@ use regex::{Regex, RegexBuilder};
 
 const REGEX_BYTES_MAX: usize = 1 << 20;
 /// The starts of the names of topics that a provider's own services write, and that mean nothing in another cluster.
-const PROVIDER_TOPICS: [&str; 16] = [
+const PROVIDER_TOPICS: [&str; 17] = [
+    "__milena_link_",
     "__amazon_msk_canary",
     "__remote_log_metadata",
     "__strimzi_canary",
@@ -70,6 +71,8 @@ mod tests {
             (".*", "ord", "orders", true),
             (".*", "", "_schemas", true),
             (".*", "", "__amazon_msk_canary_state", false),
+            (".*", "", "__milena_link_reverse", false),
+            (".*", "", "__milena_link_options.dr", false),
             (".*|__amazon_msk_canary", "", "__amazon_msk_canary", true),
             (r"_redpanda\.audit_log", "", "_redpanda.audit_log", true),
         ];

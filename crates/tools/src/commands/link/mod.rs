@@ -1,9 +1,11 @@
 //! `milena link`: copies another cluster with the same offsets, and makes the copy writable.
 //!
-//! Reading order: this file, `source`, `create`, `report`, `verify`, `cutover`, `reader`, `schemas`, `reverse`, `way_back`.
+//! Reading order: this file, `source`, `create`, `report`, `verify`, `cutover`, `reader`, `open_transactions`, `schemas`, `reverse`,
+//! `way_back`.
 
 mod create;
 mod cutover;
+mod open_transactions;
 mod reader;
 mod report;
 mod reverse;

@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use milena_admin::partitions::Offsets;
 use milena_client::admin::Admin;
 use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, SeekTo, TopicPartition};
 
@@ -27,6 +28,15 @@ impl Reader {
         let mut settings = settings.clone();
         settings.remove("group.id");
         Self::new(settings.configure_quietly(Mode::Milena)?.0)
+    }
+
+    /// Those of `ends` below which a transaction is still open.
+    pub(super) async fn held_back(&self, mut ends: Offsets) -> Result<Offsets> {
+        if !ends.is_empty() {
+            let stable = self.0.end_offsets(&Vec::from_iter(ends.keys().cloned())).await?;
+            ends.retain(|partition, end| stable.get(partition).is_none_or(|stable| stable < end));
+        }
+        Ok(ends)
     }
 
     pub(super) fn start(&mut self, partition: &TopicPartition, offsets: &Range<i64>) -> Result<()> {

@@ -20,6 +20,8 @@ use milena_client::{ErrorCode, TopicPartition};
 use milena_support::CollectByInsert;
 
 use self::local_options::LocalOptions;
+use super::open_transactions::{self, Cluster};
+use super::reader::Reader;
 use super::source::SourceArguments;
 use super::way_back::{self, WayBack};
 use super::{report, saving, schemas, status_of, verify};
@@ -104,6 +106,8 @@ impl Reverse {
             let described = obstacles::describe_options(source.admin(), &topics).await?;
             options.add(&described);
             obstacles::check(source.admin(), &admin, &ended, &described, &options, context).await?;
+            let cluster = Cluster { name: "the source", flags: &flags.source, reader: Reader::of(&source_settings)? };
+            open_transactions::wait(cluster, ends_of(source.admin(), &topics).await?, context).await?;
             let ends = ends_of(source.admin(), &topics).await?;
             let differs = compare(&source, &verify::side(&settings)?, &ended, &topics, context).await?;
             if differs {
@@ -331,7 +335,9 @@ async fn replace_topics(source: &Admin, own: &Admin, ended: &LinkStatus, topics:
         return rejected(format!("nothing was deleted, because the source's new link has stopped: {}", stopped.message));
     }
     if topics_to_delete(source, own, ended).await? != topics || ends_of(source, topics).await? != *ends {
-        return rejected("nothing was deleted, because the topics changed during the comparison; stop the source's producers first");
+        return rejected(
+            "nothing was deleted, because the topics changed during the comparison; stop any producers of the source, and run the command again",
+        );
     }
     if !topics.is_empty() {
         for (_, deleted) in source.try_delete_topics(topics).await? {

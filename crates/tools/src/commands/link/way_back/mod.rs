@@ -32,6 +32,7 @@ use self::progress::{Earlier, Recorder, Stage};
 pub(super) use self::resume::parse_start;
 use self::scope::{Others, Scope, Side, TopicIds};
 use self::tail::{History, Tail, Tallies};
+use super::open_transactions::{self, Cluster};
 use super::report::{count, printable};
 use super::saving::Flags;
 use super::schemas;
@@ -69,7 +70,7 @@ impl Plan {
 
 impl WayBack<'_> {
     pub(super) async fn run(&self, own: &Settings, source: &Settings, context: &mut Context) -> Result<()> {
-        let mut plan = Box::pin(self.plan(own, source)).await?;
+        let mut plan = Box::pin(self.plan(own, source, context)).await?;
         plan.permissions.unchecked.iter().for_each(|unchecked| context.warn(unchecked));
         if !plan.permissions.missing.is_empty() {
             let missing = join(&plan.permissions.missing, ", ");
@@ -110,8 +111,12 @@ impl WayBack<'_> {
         Ok(())
     }
 
-    async fn plan(&self, own: &Settings, source_settings: &Settings) -> Result<Plan> {
+    async fn plan(&self, own: &Settings, source_settings: &Settings, context: &mut Context) -> Result<Plan> {
         let (own, source) = (Side::new(own)?, Side::new(source_settings)?);
+        let topics = scope::covered(self.ended, &own.topics().await?)?;
+        for (name, side, flags) in [("the source", &source, &self.flags.source), ("this cluster", &own, &self.flags.own)] {
+            open_transactions::wait(Cluster { name, flags, reader: side.reader()? }, side.ends(&topics).await?, context).await?;
+        }
         let scope = Scope::read(self.ended, &own).await?;
         let earlier = Earlier::read(&own.admin, &mut own.reader()?).await?;
         let tails = scope.tails(self.ended, &earlier, &self.starts, &source, TopicIds::new()).await?;

@@ -63,7 +63,7 @@ impl Side {
         ends_of(&self.admin, &Vec::from_iter(topics.iter().filter(|topic| present.contains_key(*topic)).cloned())).await
     }
 
-    async fn topics(&self) -> Result<TopicIds> {
+    pub(super) async fn topics(&self) -> Result<TopicIds> {
         let listed = self.admin.list_topics().await?.into_iter();
         Ok(listed.filter(|topic| !topic.internal && topic.name != progress::TOPIC).map(|topic| (topic.name, topic.id)).collect())
     }
@@ -83,10 +83,8 @@ impl Side {
 
 impl Scope {
     pub(super) async fn read(ended: &LinkStatus, own: &Side) -> Result<Self> {
-        let filter = filter_of(ended)?;
-        let is_linked = |topic: &str| ended.partitions.iter().any(|partition| partition.topic == topic);
         let ids = own.topics().await?;
-        let topics: Vec<String> = ids.keys().filter(|topic| filter.selects(topic) || is_linked(topic)).cloned().collect();
+        let topics = covered(ended, &ids)?;
         // Before the ends, so that no position lies beyond them.
         let groups = Group::read_all(&own.admin, &topics).await?;
         Ok(Self { ends: ends_of(&own.admin, &topics).await?, compacted: own.compacted(&topics).await?, topics, ids, groups })
@@ -167,6 +165,13 @@ impl Scope {
         }
         Ok(tails)
     }
+}
+
+/// Those of `topics` that the link selects or has copied.
+pub(super) fn covered(ended: &LinkStatus, topics: &TopicIds) -> Result<Vec<String>> {
+    let filter = filter_of(ended)?;
+    let is_linked = |topic: &str| ended.partitions.iter().any(|partition| partition.topic == topic);
+    Ok(topics.keys().filter(|topic| filter.selects(topic) || is_linked(topic)).cloned().collect())
 }
 
 /// The topics in which this cluster has deleted records that the source has never had. Streams deletes what it has repartitioned.

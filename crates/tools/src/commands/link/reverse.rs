@@ -106,9 +106,7 @@ impl Reverse {
             let described = obstacles::describe_options(source.admin(), &topics).await?;
             options.add(&described);
             obstacles::check(source.admin(), &admin, &ended, &described, &options, context).await?;
-            let cluster = Cluster { name: "the source", flags: &flags.source, reader: Reader::of(&source_settings)? };
-            open_transactions::wait(cluster, ends_of(source.admin(), &topics).await?, context).await?;
-            let ends = ends_of(source.admin(), &topics).await?;
+            let ends = settled_ends(source.admin(), &source_settings, &flags.source, &topics, context).await?;
             let differs = compare(&source, &verify::side(&settings)?, &ended, &topics, context).await?;
             if differs {
                 advice::print_saving(source.admin(), &flags, &ended, &ends, context).await;
@@ -295,6 +293,13 @@ pub(super) async fn ends_of(source: &Admin, topics: &[String]) -> Result<Offsets
         }
     }
     Ok(look_up(source, &partitions, OffsetSpec::Latest).await?)
+}
+
+/// The ends of the source's `topics` once their open transactions have ended.
+async fn settled_ends(source: &Admin, settings: &Settings, flags: &str, topics: &[String], context: &mut Context) -> Result<Offsets> {
+    let cluster = Cluster { name: "the source", flags, reader: Reader::of(settings)? };
+    open_transactions::wait(cluster, ends_of(source, topics).await?, context).await?;
+    ends_of(source, topics).await
 }
 
 /// Returns whether this cluster lacks a record of `topics` or a group offset, which a deleted topic loses too.

@@ -1,4 +1,4 @@
-# Tests a tag such as v0.12.0, builds its packages, images, chart and manual, and attaches them to a draft release. See docs/releasing.md.
+# Tests a tag such as v0.13.0, builds its packages, images, chart and manual, and attaches them to a draft release. See docs/releasing.md.
 name: release
 
 on:

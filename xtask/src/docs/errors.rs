@@ -26,7 +26,7 @@ The broker closes a connection without a response when:
 - a request is malformed or exceeds a [limit](limits.md) (logged as `connection_closed`);
 - an upload takes ten minutes while other requests wait for [request memory](limits.md#request-memory) (logged as `request_memory_disconnected`);
 - a client uses an API version that is [too old](../manual/compatibility.md#oldest-clients);
-- a TLS handshake fails, a request precedes the login, or the [session has ended](security.md#re-authentication);
+- a TLS handshake fails, a request precedes the login, or the [session has ended](../manual/security.md#ending-a-users-access);
 - the broker rejects a batch sent with `acks=0`.
 ";
 

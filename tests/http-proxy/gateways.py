@@ -12,7 +12,7 @@ from proxies import Http, Site, broker, packages, standalone, until
 # The registry's checks, which `proxies` has put on the path, have a broker with every mechanism.
 from logins import Secured, basic, issue
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/manual/gateways.md").read_text()
+PAGE = (Path(__file__).resolve().parents[2] / "docs/manual/http-proxy.md").read_text().partition("## Behind a gateway")[2]
 GATEWAY, ALLOWED, DENIED = "127.0.0.1", "127.0.0.6", "127.0.0.7"
 NGINX = "daemon off; pid nginx.pid; error_log stderr; events {{}} http {{ access_log off; {paths} {block} }}"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from nodes import Node, Site, call, until
 
-# "Limits" in docs/reference/schemas.md: stored schemas, parsing, the two caches, patterns, request bodies and responses.
+# "Limits" in docs/manual/schemas.md: stored schemas, parsing, the two caches, patterns, request bodies and responses.
 GROWTH_MIB = 64 + (48 + 3 * 4) + (16 + 64) + 32 + 8 + 32
 CLIENTS = 100
 # It includes starting the tool, on a machine that the clients keep busy.

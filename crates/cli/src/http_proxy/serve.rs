@@ -41,7 +41,7 @@ pub(crate) struct Running {
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let (read, secrets) = read_client_file(arguments.command_config.as_deref())?;
     if let Some(name) = read.keys().find(|name| CONFLUENT_OPTIONS.iter().any(|start| name.starts_with(start))) {
-        bail!("{name} is an option of Confluent's proxy; docs/reference/http-proxy.md lists the equivalents");
+        bail!("{name} is an option of Confluent's proxy; docs/manual/http-proxy.md lists the equivalents");
     }
     let mut properties = Properties::default();
 

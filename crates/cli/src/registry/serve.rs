@@ -30,7 +30,7 @@ struct BrokerValidator(Validator);
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let (read, secrets) = read_client_file(arguments.command_config.as_deref())?;
     if let Some(name) = read.keys().find(|name| name.starts_with("kafkastore.") || *name == "listeners") {
-        bail!("{name} is an option of Confluent's registry; docs/reference/schemas.md lists the equivalents");
+        bail!("{name} is an option of Confluent's registry; docs/manual/schemas.md lists the equivalents");
     }
     let mut properties = Properties::default();
     let saved = arguments.options.of_profile()?.into_iter().filter(|(name, _)| !milena_tools::is_service_option(name));

@@ -1,4 +1,4 @@
-//! The request headers that reach a webhook's record. `docs/reference/http-proxy.md` has the same lists.
+//! The request headers that reach a webhook's record. `docs/manual/http-proxy.md` has the same lists.
 //!
 //! Senders and gateways put secrets into headers of any name, so a header is stored only if its name shows that a consumer needs it.
 
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn the_reference_lists_every_name() {
-        let reference = include_str!("../../../../docs/reference/http-proxy.md");
+        let reference = include_str!("../../../../docs/manual/http-proxy.md");
         for name in STORED_WORDS.into_iter().chain(CREDENTIAL_ENDINGS) {
             assert!(reference.contains(&format!("`{name}`")), "{name}");
         }

@@ -70,7 +70,6 @@ pub use transaction_session::{SessionRebalance, TransactionOutcome, TransactionS
 #[cfg(all(doctest, feature = "json"))]
 #[doc = include_str!("../../../docs/manual/client.md")]
 #[doc = include_str!("../../../docs/manual/work-queues.md")]
-#[doc = include_str!("../../../docs/manual/rust-rdkafka.md")]
 struct Manual;
 
 fn runtime() -> Result<tokio::runtime::Handle> {

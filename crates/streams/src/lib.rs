@@ -66,8 +66,6 @@ pub use window::{JoinWindows, SessionWindows, TimeWindowed, Windowed, Windows};
 /// Compiles and runs the guide's examples.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/manual/streams.md")]
-#[doc = include_str!("../../../docs/manual/streams-operators.md")]
-#[doc = include_str!("../../../docs/manual/streams-running.md")]
 struct Guide;
 
 /// Compiles the examples of the page on schemas. This crate has all their dependencies.

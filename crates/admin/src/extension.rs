@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use milena_client::ErrorCode;
 use milena_client::admin::Admin;
 
 pub use milena_reports::extension::*;
@@ -26,12 +25,9 @@ pub(crate) async fn call(admin: &Admin, request: &Request) -> Result<Response, E
     call_broker(admin, None, request).await
 }
 
-/// For a request that is always valid, so that a broker that calls it invalid is of an earlier release.
+/// Waits at most `limit` for the response.
 pub(crate) async fn call_broker_briefly(admin: &Admin, broker: i32, request: &Request, limit: Duration) -> Result<Response, Error> {
-    match tokio::time::timeout(limit, call_broker(admin, Some(broker), request)).await.map_err(|_| Error::Timeout(limit))? {
-        Err(Error::Refused { code, .. }) if code == ErrorCode::InvalidRequest.code() => Err(Error::Unsupported),
-        result => result,
-    }
+    tokio::time::timeout(limit, call_broker(admin, Some(broker), request)).await.map_err(|_| Error::Timeout(limit))?
 }
 
 /// `None` asks any broker.

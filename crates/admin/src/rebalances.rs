@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The rebalances that `coordinator` has seen, the latest first.
 ///
-/// Errors: [`Error::Unsupported`] if the broker is Kafka or an earlier release.
+/// Errors: [`Error::Unsupported`] if the broker is Kafka.
 pub async fn list(admin: &Admin, coordinator: i32, group: &str) -> Result<Vec<Rebalance>, Error> {
     match call_broker_briefly(admin, coordinator, &Request::ListRebalances { group: group.to_owned() }, TIMEOUT).await? {
         Response::Rebalances(rebalances) => Ok(rebalances),

@@ -49,7 +49,7 @@ impl Holdings {
 
     /// The earliest time at which a broker deletes a piece of the partition.
     pub fn first_expiry_ms(&self, partition: i32) -> Option<i64> {
-        self.of(partition).filter_map(|(_, piece)| piece.until_ms).min()
+        self.of(partition).map(|(_, piece)| piece.until_ms).min()
     }
 
     fn of(&self, partition: i32) -> impl Iterator<Item = &(i32, Piece)> {

@@ -82,7 +82,7 @@ fields! {
     METADATA_OFFSET: "Envelope response", 10_000, "The metadata offset that includes a forwarded change";
     FORWARDED: "AddRaftVoter and RemoveRaftVoter", 10_000, "A mark that a broker has audited the change and passes it on";
     HELD_TIME: "Fetch response to a follower", 10_000, "How long the leader held the request";
-    INTERRUPTIBLE: "Fetch response to a follower", 10_001, "A mark that the leader answers a waiting fetch when another request follows it";
+    // Releases up to 0.12.0 send tag 10001 here, so it must not be reused.
     STORE_OFFER: "Fetch response to a follower", 10_002, "A mark that the next response may go through the object store";
     STORE_REFERENCE: "Fetch response to a follower", 10_003, "The objects that hold the actual response, and their key";
     CONTINUATION: "Fetch response to a follower, per partition", 10_000, "The end of purged tombstones, or the start of the local log";
@@ -166,7 +166,6 @@ const STORAGE_REQUESTS: &[Request] = &[
 const LINK_REQUESTS: &[Request] = &[
     request("status", "Returns the status of links", DESCRIBE),
     request("create", "Creates a link", ALTER_LINK),
-    request("create_excluding", "Another name for `create`", ALTER_LINK),
     request("create_beside_schemas", "Creates a link although both clusters have `_schemas`", ALTER_LINK),
     request("select", "Changes the selected topics and groups", ALTER_LINK),
     request("split", "Moves topics to a new link", ALTER_LINK),

@@ -24,8 +24,6 @@ pub struct Access {
     pub allows_without_acl: bool,
     /// A listener has `milena.oauth.groups.claim.name`.
     pub has_groups: bool,
-    /// Always true. The tools of the previous release read it.
-    pub enforces_subnets: bool,
     /// The SASL mechanisms that its listeners offer.
     pub mechanisms: BTreeSet<String>,
     /// Empty unless the caller may describe the cluster, like the next field.

@@ -28,8 +28,6 @@ pub enum LinkRequest {
     Status {
         name: Option<String>,
     },
-    /// The tools of the previous release send the alias.
-    #[serde(alias = "create_excluding")]
     Create {
         name: String,
         source: SourceSettings,
@@ -157,8 +155,7 @@ pub struct LinkStatus {
     /// The groups that clients cannot join here yet.
     pub held_groups: BTreeSet<String>,
     pub findings: Vec<Finding>,
-    /// What a failover would lose now, or what it has lost. `None` after a promotion, from releases before 0.10.0, and for a failover
-    /// whose report was not stored.
+    /// What a failover would lose now, or what it has lost. `None` after a promotion, and for a failover whose report was not stored.
     pub losses: Option<Losses>,
 }
 

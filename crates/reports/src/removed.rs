@@ -20,8 +20,8 @@ pub struct Piece {
     pub partition: i32,
     pub place: Place,
     pub offsets: Range<i64>,
-    /// When its period ends. Release 0.4.0 reports none for a segment that is still part of the log.
-    pub until_ms: Option<i64>,
+    /// When its period ends.
+    pub until_ms: i64,
 }
 
 /// Some batches of a piece. They may go beyond its offsets.
@@ -48,7 +48,7 @@ impl HeldRecords {
 }
 
 impl Piece {
-    pub fn new(partition: i32, place: Place, offsets: Range<i64>, until_ms: Option<i64>) -> Self {
+    pub fn new(partition: i32, place: Place, offsets: Range<i64>, until_ms: i64) -> Self {
         Self { partition, place, offsets, until_ms }
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn faults(sources: &[Source]) -> Vec<String> {
 fn file_faults(source: &Source) -> Vec<String> {
     let Some(path) = source.path.strip_prefix(BROKER) else { return Vec::new() };
     let module: Vec<&str> = path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
-    if matches!(module[..], ["lib" | "compat"]) || module.contains(&"tests") {
+    if module == ["lib"] || module.contains(&"tests") {
         return Vec::new();
     }
     let layer = module[0];

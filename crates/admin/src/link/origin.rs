@@ -6,8 +6,7 @@ use crate::extension::{Error, Request, Response, call};
 
 pub use milena_reports::link::origin::*;
 
-/// Needs Describe on the topic. A broker that does not know the topic yet refuses with UNKNOWN_TOPIC_ID, and releases before 0.10.0
-/// with INVALID_REQUEST.
+/// Needs Describe on the topic. A broker that does not know the topic yet refuses with UNKNOWN_TOPIC_ID.
 pub async fn describe(admin: &Admin, topic_id: [u8; 16]) -> Result<Origin, Error> {
     match call(admin, &Request::DescribeOrigin { topic_id }).await? {
         Response::Origin(origin) => Ok(origin),

@@ -77,7 +77,7 @@ fn split<'a>(context: &Context<'_>, frame: &'a [u8]) -> Result<(ApiKey, RequestH
 fn principal(context: &Context<'_>, serialized: &[u8], envelope: &EnvelopeRequest) -> Result<Principal, ErrorCode> {
     let mut cursor = limits::cursor(context.node, serialized);
     let data = DefaultPrincipalData::decode_framed(&mut cursor).map_err(|_| ErrorCode::PrincipalDeserializationFailure)?;
-    // A broker of an earlier release sends no such field, and its clients have no groups.
+    // Kafka's envelope has no such field, and its clients have no groups.
     let login = extensions::FORWARDED_LOGIN.find(&envelope.unknown_tagged_fields).map(|json| serde_json::from_slice(json));
     let login = login.transpose().map_err(|_| ErrorCode::PrincipalDeserializationFailure)?.unwrap_or_default();
     Ok(Principal { kind: data.r#type.into(), token_authenticated: data.token_authenticated, login, ..Principal::user(data.name) })

@@ -19,7 +19,6 @@ pub(super) async fn handle(maintenance: &Maintenance, body: &[u8]) -> Option<Pee
     match request.action {
         Action::Clock => Some(PeerResponse { now_ms: replicas.node.now().wall.get(), ..PeerResponse::default() }),
         Action::Expired { cutoff_ms } => {
-            // Always responds, because an asker of release 0.11.0 counts a missing response as agreement.
             let judged = async { partition?.judge_expiry(replicas, Timestamp(cutoff_ms)).await }.await;
             Some(judged.unwrap_or_else(|| PeerResponse { lacks_replica: true, ..PeerResponse::default() }))
         }

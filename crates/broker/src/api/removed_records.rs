@@ -178,7 +178,7 @@ impl Source {
             Location::Object(id) => Place::Store { epoch: id.epoch.get(), random: id.random },
         };
         let Recoverable { offsets, until } = &self.recoverable;
-        Piece::new(self.key.partition.get(), place, offsets.start.get()..offsets.end.get(), Some(until.get()))
+        Piece::new(self.key.partition.get(), place, offsets.start.get()..offsets.end.get(), until.get())
     }
 }
 

@@ -1,4 +1,4 @@
-//! The encoding of what a broker adds to a BrokerHeartbeat request about its peers and its load. Earlier releases skip the tagged fields.
+//! The encoding of what a broker adds to a BrokerHeartbeat request about its peers and its load.
 //!
 //! ```text
 //! suspicions   repeated: leader (i32) | broker epoch (i64) | unreachable (bool)

@@ -4,7 +4,7 @@
 //! repeated: topic id (16) | partition (i32) | leader epoch (i32) | last epoch (i32) | end offset (i64) | high watermark (i64) | durable (bool)
 //! ```
 //!
-//! A second field lists the impaired replicas, each as topic id (16), partition (i32) and kind (i8). Earlier releases skip it.
+//! A second field lists the impaired replicas, each as topic id (16), partition (i32) and kind (i8).
 
 use milena_engine::metadata::{ImpairedReplica, Impairment, LogPosition};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};

@@ -9,7 +9,7 @@ use milena_os::Os;
 
 const OPTION: &str = "milena.scram.decoy.key";
 
-/// `None` while the cluster has never had a credential, or its active controller is of an earlier release.
+/// `None` while the cluster has never had a credential.
 pub(crate) fn of(image: &Image) -> Option<&str> {
     image.configs(&resource())?.get(OPTION).map(String::as_str)
 }

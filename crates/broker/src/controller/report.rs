@@ -19,7 +19,7 @@ pub(super) struct VoterReport {
     pub(super) is_repairing: bool,
     /// Present on the active controller.
     pub(super) leadership: Option<Leadership>,
-    /// The lowest and highest supported level of each feature. Empty in the report of an earlier release.
+    /// The lowest and highest supported level of each feature.
     pub(super) features: BTreeMap<String, (i16, i16)>,
 }
 

@@ -61,7 +61,7 @@ pub(super) enum Request {
     },
     /// A controller asks to be a voter at this endpoint.
     Join(VoterEndpoint),
-    /// Asks for the receiver's health report. Older releases refuse it.
+    /// Asks for the receiver's health report.
     Report,
 }
 

@@ -10,7 +10,7 @@ use milena_support::CollectByInsert;
 
 use super::driver::Driver;
 
-/// The controller refuses the step until every node has this release.
+/// A controller of the previous release refuses the first such step while a voter does not respond.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 impl Driver {

@@ -49,9 +49,9 @@ pub(crate) enum Action {
     /// Creates a coordinator's topic.
     CreateTopic(String),
     CopyGroups(Vec<GroupCopy>),
-    /// Deletes these offsets of groups that no client has joined here, unless they have changed. Since 0.6.0.
+    /// Deletes these offsets of groups that no client has joined here, unless they have changed.
     ForgetGroups(Vec<GroupCopy>),
-    /// Reports which groups have a lower offset here, and changes nothing. Since 0.6.0.
+    /// Reports which groups have a lower offset here, and changes nothing.
     CompareGroups(Vec<GroupCopy>),
     ImportTransactionalIds(Vec<TransactionalIdCopy>),
 }
@@ -102,8 +102,7 @@ pub(crate) enum Imported {
     /// than in the source, or differs from one that the source has received since.
     Moved {
         is_behind: bool,
-        /// It keeps an offset that is higher than the source's. Releases before 0.11.0 do not report that.
-        #[serde(default)]
+        /// It keeps an offset that is higher than the source's.
         is_ahead: bool,
     },
     Failed(Problem),

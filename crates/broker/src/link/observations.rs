@@ -79,9 +79,9 @@ pub(crate) struct CopyReport {
     pub(super) max_producer_id: Option<i64>,
     pub(super) min_producer_id: Option<i64>,
     pub(super) max_coordinator_epoch: Option<i32>,
-    /// The producers that have ended a transaction in the partition, or have one open. `None` from release 0.4.0.
+    /// The producers that have ended a transaction in the partition, or have one open.
     pub(super) transactional_producers: Option<Vec<i64>>,
-    /// `retention.ms`, if the oldest records are older. `None` from release 0.10.0.
+    /// `retention.ms`, if the oldest records are older.
     pub(super) exceeded_retention_ms: Option<i64>,
 }
 

@@ -31,10 +31,10 @@ impl FetchMode {
     }
 }
 
-/// The fields of a response. Only a follower of the previous release reads `INTERRUPTIBLE`.
+/// The fields of a response.
 pub(crate) fn response_fields(held: Duration) -> Vec<RawTaggedField> {
     let micros = u64::try_from(held.as_micros()).unwrap_or(u64::MAX);
-    vec![extensions::HELD_TIME.with(micros.to_be_bytes().to_vec()), extensions::INTERRUPTIBLE.with(Vec::new())]
+    vec![extensions::HELD_TIME.with(micros.to_be_bytes().to_vec())]
 }
 
 pub(crate) fn held_in(fields: &[RawTaggedField]) -> Option<Duration> {

@@ -16,7 +16,7 @@ use zstd::stream::raw::{CParameter, DParameter, Decoder, Encoder, InBuffer, Oper
 
 use super::admission::{Admission, StreamCharge};
 
-/// A follower that accepts pieces fetches under this client ID. A leader before release 0.8.0 ignores it.
+/// A follower that accepts pieces fetches under this client ID.
 pub(crate) const CLIENT_ID: &str = "replica-fetcher-zstd";
 /// The client ID of any other follower.
 pub(crate) const PLAIN_CLIENT_ID: &str = "replica-fetcher";

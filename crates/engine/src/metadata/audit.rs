@@ -56,9 +56,6 @@ pub enum AuditStep {
 /// Why the outbox took nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AuditError {
-    /// Only a controller of the previous release returns it.
-    #[error("{0}")]
-    Gate(String),
     #[error("too many events are waiting for the topic {AUDIT_TOPIC}; restore its replicas, see `milena cluster status`")]
     Full,
     #[error("an event is larger than {EVENT_BYTES_MAX} bytes")]

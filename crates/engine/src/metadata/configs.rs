@@ -228,7 +228,7 @@ impl Metadata {
             records.extend(self.open_group_gate(&self.image, old, &new)?);
         }
         if *resource == ConfigResource::cluster() {
-            records.extend(self.change_min_isr(change, &mut new)?);
+            records.extend(self.change_min_isr(change, &mut new));
         }
         records.extend(difference(resource, old, &new));
         Ok(records)

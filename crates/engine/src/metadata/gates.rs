@@ -14,8 +14,8 @@ use milena_config::topic_config::{Overrides, is_majority};
 use milena_config::{tiering, topic};
 
 use crate::metadata::features::{SUPPORTED, range_without};
-use crate::metadata::links::{LINK_FEATURE, notes_conflicts};
-use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, min_isr, protection};
+use crate::metadata::links::LINK_FEATURE;
+use crate::metadata::{BrokerFeature, Image, Metadata, Record, Request, protection};
 use crate::tier::TIER_FEATURE;
 use crate::types::BrokerId;
 
@@ -38,8 +38,7 @@ const fn established(feature: &'static str, level: i16, title: &'static str) -> 
 pub(super) const LINKS: Gate = established(LINK_FEATURE, 1, "cluster links");
 pub(super) const LINK_EXCLUSIONS: Gate = established(LINK_FEATURE, 2, "link exclusions");
 pub(super) const LINK_REPORTS: Gate = established(LINK_FEATURE, 3, "link reports");
-pub(super) const LINK_CONFLICTS: Gate =
-    Gate { feature: LINK_FEATURE, level: 4, title: "stored conflicts of links", first_use: Some(notes_conflicts) };
+pub(super) const LINK_CONFLICTS: Gate = established(LINK_FEATURE, 4, "stored conflicts of links");
 pub(super) const TIERING: Gate = established(TIER_FEATURE, 1, "tiered storage");
 pub(super) const OWNER_EPOCHS: Gate = established(TIER_FEATURE, 2, "owner epochs");
 const PROTECTION: Gate = established("milena.protection.version", 1, "topic protection");
@@ -49,8 +48,7 @@ const WORK_QUEUES: Gate = established("milena.queue.version", 1, "work queues");
 pub(super) const MAJORITY: Gate = established("milena.majority.version", 1, "durability=majority");
 pub(super) const SUBNETS: Gate = established(SUBNET_FEATURE, 1, "subnets in ACLs");
 const VALIDATION: Gate = established("milena.validation.version", 1, "schema validation");
-pub(super) const DEFAULT_MIN_ISR: Gate =
-    Gate { feature: "milena.min.isr.version", level: 1, title: "the default of min.insync.replicas", first_use: Some(min_isr::may_unset) };
+pub(super) const DEFAULT_MIN_ISR: Gate = established("milena.min.isr.version", 1, "the default of min.insync.replicas");
 
 /// Every gated feature.
 pub const GATES: &[Gate] = &[

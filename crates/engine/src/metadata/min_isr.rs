@@ -10,7 +10,7 @@ use milena_config::topic_config::Overrides;
 
 use crate::metadata::features::ELR;
 use crate::metadata::gates::DEFAULT_MIN_ISR;
-use crate::metadata::{ConfigChange, ConfigKind, ConfigResource, GateError, Image, Metadata, Partition, Record, Request};
+use crate::metadata::{ConfigChange, ConfigKind, ConfigResource, Image, Metadata, Partition, Record};
 
 const NAME: &str = MIN_INSYNC_REPLICAS.row.name;
 /// The origin of a cluster-wide value that a request has set. One from the controller's file has that value as its origin.
@@ -55,12 +55,6 @@ fn origin_resource() -> ConfigResource {
 
 fn record(resource: ConfigResource, value: Option<String>) -> Record {
     Record::Config { resource, name: NAME.to_owned(), value }
-}
-
-/// Whether `request` may remove the cluster-wide value.
-pub(super) fn may_unset(request: &Request) -> bool {
-    let Request::AlterConfigs(ask) = request else { return false };
-    ask.resources.iter().any(|(resource, change)| *resource == ConfigResource::cluster() && sets(change) == Some(false))
 }
 
 /// Whether `change` sets the option or removes it. `None` if it leaves the option alone.
@@ -129,7 +123,7 @@ impl Metadata {
     }
 
     /// The further records of a `change` of the cluster-wide options. If it removes the value, `new` gets that of the controller's file.
-    pub(super) fn change_min_isr(&self, change: &ConfigChange, new: &mut Overrides) -> Result<Vec<Record>, GateError> {
+    pub(super) fn change_min_isr(&self, change: &ConfigChange, new: &mut Overrides) -> Vec<Record> {
         let (mut records, had_value) = (Vec::new(), self.image.stored_min_isr(&ConfigResource::cluster()).is_some());
         let origin = match sets(change).filter(|_| self.image.feature_level(ELR) > 0) {
             Some(true) => Some(SET_BY_REQUEST.to_owned()),
@@ -137,14 +131,14 @@ impl Metadata {
                 let in_file = self.min_isr_in_file();
                 match &in_file {
                     Some(value) => drop(new.insert(NAME.to_owned(), value.clone())),
-                    None => records.extend(self.open_gate(&self.image, DEFAULT_MIN_ISR)?),
+                    None => records.extend(self.image.level_record(DEFAULT_MIN_ISR)),
                 }
                 in_file
             }
-            Some(false) | None => return Ok(records),
+            Some(false) | None => return records,
         };
         records.extend((self.image.stored_min_isr(&origin_resource()) != origin.as_ref()).then(|| record(origin_resource(), origin)));
-        Ok(records)
+        records
     }
 }
 

@@ -38,9 +38,6 @@ pub enum StoreChange {
 /// Why the role was not changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum StoreChangeError {
-    /// Only a controller of the previous release returns it.
-    #[error("{0}")]
-    SilentVoter(String),
     #[error("this cluster is a rehearsal, and can never write to the store; restore into a new cluster")]
     Rehearsal,
     #[error("this cluster has written to an object store of its own; rehearse on a new cluster")]

@@ -17,12 +17,12 @@ impl Store {
     /// Precedes every attempt at a change. Returns the end of the copied records if a failover has ended the link.
     pub(super) async fn check_link(&self) -> std::result::Result<Option<i64>, Setback> {
         match self.topic.origin().await? {
-            Some(Origin::Linked { link }) => Err(Setback::Final(Code::NotPermitted.because(format_args!(
+            Origin::Linked { link } => Err(Setback::Final(Code::NotPermitted.because(format_args!(
                 "The registry is read-only, because cluster link {link} copies {} from another cluster; send the change to that \
                  cluster's registry, or end the link with a promotion or a failover",
                 self.topic.name
             )))),
-            Some(Origin::FailedOver { end }) => Ok(Some(end)),
+            Origin::FailedOver { end } => Ok(Some(end)),
             _ => Ok(None),
         }
     }
@@ -32,8 +32,8 @@ impl Store {
         let nothing = |_| std::future::ready(Ok(Change { records: Vec::new(), response: Value::Null }));
         loop {
             match self.topic.origin().await {
-                Ok(Some(Origin::Own | Origin::Promoted)) => return,
-                Ok(Some(Origin::FailedOver { end })) if self.confirmed_at().is_some() => {
+                Ok(Origin::Own | Origin::Promoted) => return,
+                Ok(Origin::FailedOver { end }) if self.confirmed_at().is_some() => {
                     if skip_lost_ids(&self.state(), end).is_none() || Box::pin(self.change(nothing)).await.is_ok() {
                         return;
                     }

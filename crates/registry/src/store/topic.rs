@@ -102,18 +102,17 @@ impl Topic {
         Ok(deleted_at_ms.and_then(|time_ms| i32::try_from(time_ms / 1000 - ID_EPOCH_SECONDS).ok()).unwrap_or(0).max(0))
     }
 
-    /// The origin of the topic that is being read. `None` if the broker that responds has a release before 0.10.0.
-    pub(super) async fn origin(&self) -> Result<Option<Origin>> {
+    /// The origin of the topic that is being read.
+    pub(super) async fn origin(&self) -> Result<Origin> {
         let id = lock(&self.id).unwrap_or_default();
         if let Some((_, known)) = lock(&self.origin).clone().filter(|(known_id, _)| *known_id == id) {
-            return Ok(Some(known));
+            return Ok(known);
         }
         let unknown =
             |cause: &dyn std::fmt::Display| Code::Store.because(format_args!("cannot tell whether a link copies {}: {cause}", self.name));
         let described = timeout(ORIGIN_TIMEOUT, origin::describe(&self.admin, id.0)).await.map_err(|elapsed| unknown(&elapsed))?;
         let origin = match described {
             Ok(origin) => origin,
-            Err(extension::Error::Refused { code, .. }) if code == ErrorCode::InvalidRequest.code() => return Ok(None),
             Err(error @ extension::Error::Refused { .. }) => return Err(unknown(&error)),
             Err(extension::Error::Client(error)) if error.is_retriable() => return Err(unknown(&error)),
             // Kafka has no links.
@@ -122,7 +121,7 @@ impl Topic {
         if !matches!(origin, Origin::Linked { .. }) {
             *lock(&self.origin) = Some((id, origin.clone()));
         }
-        Ok(Some(origin))
+        Ok(origin)
     }
 
     /// Whether a link has created the topic that has the name now.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::view::{QuorumView, TopicView, VoterView};
 use crate::storage::StorageReport;
 
-/// Further fields of [`crate::storage::StorageRequest::Health`], in the same JSON object. Releases up to 0.9.0 ignore them.
+/// Further fields of [`crate::storage::StorageRequest::Health`], in the same JSON object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HealthOptions {
@@ -36,10 +36,10 @@ pub struct HealthResponse {
 pub struct NodeReport {
     /// Changes at each process start.
     pub incarnation: Option<String>,
-    /// The node's release, such as `0.5.0`. `None` for Kafka, and for releases before 0.5.0.
+    /// The node's release, such as `0.5.0`. `None` for Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// The node's `broker.rack`. Releases before 0.8.0 report none.
+    /// The node's `broker.rack`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
     /// The racks that its `milena.client.racks` names.
@@ -48,7 +48,7 @@ pub struct NodeReport {
     /// What keeps it from replicating through the object store, if that has lasted for minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_route_problem: Option<String>,
-    /// `None` for a dedicated controller, Kafka and older Milena releases.
+    /// `None` for a dedicated controller and for Kafka.
     pub storage: Option<StorageReport>,
     pub disks: Vec<DiskReport>,
     /// The seconds until each TLS listener's certificate expires, by listener name. Negative once it has expired.
@@ -62,10 +62,10 @@ pub struct NodeReport {
     pub failed_coordinators: Vec<String>,
     /// The replication factor with which the broker would create `__consumer_offsets`.
     pub offsets_replication_factor: Option<usize>,
-    /// The listeners of other nodes that this node cannot connect to. Older releases report none.
+    /// The listeners of other nodes that this node cannot connect to.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub broken_links: Vec<BrokenLink>,
-    /// The names of other nodes whose last lookup has failed. Releases before 0.11.0 report none.
+    /// The names of other nodes whose last lookup has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_lookups: Vec<FailedLookup>,
     /// It has just tested its links, so those that are not listed work. With [`HealthOptions`], that may be true only of those to voters.
@@ -76,7 +76,7 @@ pub struct NodeReport {
     /// The partitions in which the broker keeps records beyond their retention, by reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub retention_waits: Vec<RetentionWait>,
-    /// The broker's defaults for the topic options that decide which records are kept. Older releases report none.
+    /// The broker's defaults for the topic options that decide which records are kept.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retention_defaults: BTreeMap<String, String>,
     /// The first finding of each cluster link that needs attention, by link name. Only the broker that drives the links has any.
@@ -130,14 +130,6 @@ pub struct RefusedReload {
     pub reason: String,
     /// After a restart with these files, the node would not start, or other nodes or clients may refuse it.
     pub prevents_rejoining: bool,
-    /// That verdict covers the names in the certificate and the node's own login. Releases before 0.10.0 ignore them.
-    pub has_checked_identity: bool,
-}
-
-impl RefusedReload {
-    pub(super) fn endangers_restart(&self) -> bool {
-        self.prevents_rejoining || !self.has_checked_identity
-    }
 }
 
 /// Partitions whose retention waits for the same reason.
@@ -184,7 +176,7 @@ pub struct DiskReport {
     pub is_metadata_only: bool,
     pub is_offline: bool,
     pub is_cordoned: bool,
-    /// Whether its throughput limits producers. `None` from Kafka, and from releases before 0.6.0.
+    /// Whether its throughput limits producers. `None` from Kafka.
     pub is_saturated: Option<bool>,
     /// The size of the file system.
     pub total_bytes: Option<u64>,
@@ -227,7 +219,6 @@ pub struct Registration {
     /// It has `milena.maintenance.leave.isr=true`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub leaves_isr: bool,
-    /// Releases before 0.8.0 report none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
 }
@@ -237,6 +228,6 @@ pub struct Registration {
 #[serde(default)]
 pub struct VoterProbe {
     pub voter: VoterView,
-    /// `None` if the voter did not respond, or is an older release.
+    /// `None` if the voter did not respond.
     pub report: Option<NodeReport>,
 }

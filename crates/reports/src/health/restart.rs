@@ -59,7 +59,7 @@ fn missing(unknowns: Vec<Finding>, id: i32) -> Vec<Finding> {
 
 /// The obstacle of [`can_stop`] that an operator accepts with an intended change of security files.
 pub fn security_obstacle(node: &NodeView) -> Option<Finding> {
-    let refused = node.report.as_ref()?.refused_reloads.iter().find(|reload| reload.endangers_restart())?;
+    let refused = node.report.as_ref()?.refused_reloads.iter().find(|reload| reload.prevents_rejoining)?;
     let message = format!(
         "with the new security files of listener {}, node {} may not start, or other nodes and clients may refuse it: {}",
         refused.listener, node.id, refused.reason

@@ -454,10 +454,9 @@ fn a_name_that_no_longer_resolves_bars_the_restart_of_both_nodes() {
 
 #[test]
 fn only_a_refused_reload_that_prevents_rejoining_is_an_obstacle() {
-    // A node of 0.9.0 has not checked its identity.
-    for (prevents_rejoining, has_checked_identity, is_obstacle) in [(false, true, false), (true, true, true), (false, false, true)] {
+    for is_obstacle in [false, true] {
         let mut view = cluster(3);
-        report(&mut view, 3).refused_reloads = vec![RefusedReload { prevents_rejoining, has_checked_identity, ..RefusedReload::default() }];
+        report(&mut view, 3).refused_reloads = vec![RefusedReload { prevents_rejoining: is_obstacle, ..RefusedReload::default() }];
         let health = assess(&view);
         assert_eq!((health.status, health.findings[0].code), (Status::Healthy, "security_reload_refused"));
         assert_eq!([2, 3].map(|id| can_stop(&view, id, false).len()), [0, usize::from(is_obstacle)]);

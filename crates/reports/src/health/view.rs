@@ -26,7 +26,7 @@ pub struct ClusterView {
     pub has_linked_schemas: bool,
     /// The resources that have replication throttles, such as "broker 1" or "topic orders".
     pub throttled: Vec<String>,
-    /// The stored ACLs that match no client, by reason. Kafka and releases before 0.10.0 report none.
+    /// The stored ACLs that match no client, by reason. Kafka reports none.
     pub acls_without_effect: Vec<AclsWithoutEffect>,
     pub gaps: Vec<Gap>,
 }
@@ -137,7 +137,7 @@ pub enum Contact {
 pub struct TopicView {
     pub name: String,
     pub partitions: Vec<PartitionView>,
-    /// Its `milena.leader.racks`. Kafka and releases before 0.8.0 report none.
+    /// Its `milena.leader.racks`. Kafka reports none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leader_racks: Vec<String>,
 }

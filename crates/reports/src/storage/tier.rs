@@ -18,7 +18,7 @@ pub struct TierReport {
     pub upload_delay_ms: u64,
     /// The uploaded partitions whose leader has not read their manifest, so that their size and delay are unknown.
     pub unread: u64,
-    /// How long a local segment has stayed beyond its local retention. `None` from releases before 0.11.0.
+    /// How long a local segment has stayed beyond its local retention. `None` if tiered storage is off on the broker.
     pub eviction_delay_ms: Option<u64>,
     /// The bytes in the store, over the partitions that the broker leads.
     pub bytes: u64,
@@ -59,7 +59,6 @@ pub struct TierPartition {
     /// `None` until the leader has read the manifest.
     pub stored_bytes: Option<u64>,
     pub upload_delay_ms: u64,
-    /// `None` from release 0.3.0.
     pub topic_id: Option<[u8; 16]>,
 }
 

@@ -27,7 +27,6 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
     for (_, listener) in security.listeners() {
         access.mechanisms.extend(listener.mechanisms.iter().map(|offer| offer.mechanism.to_owned()));
     }
-    access.enforces_subnets = true;
     if context.allows_silently(Operation::Describe, Resource::CLUSTER) {
         access.super_users = context.broker.access.config.iter().flat_map(|config| &config.super_users).cloned().collect();
         let users = security.scram_users().into_iter().chain(service_users(&context.node.config.settings));

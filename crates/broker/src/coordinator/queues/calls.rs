@@ -1,4 +1,4 @@
-//! What coordinators ask of the leaders of share partitions. A request is JSON in a tagged field, which an earlier release ignores.
+//! What coordinators ask of the leaders of share partitions. A request is JSON in a tagged field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

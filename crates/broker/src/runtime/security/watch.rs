@@ -79,7 +79,6 @@ impl Security {
             reload.listener.clone_from(name);
             reload.reason = failure.error.to_string();
             reload.prevents_rejoining = failure.prevents_rejoining;
-            reload.has_checked_identity = true;
             refused.push(reload);
         }
         refused

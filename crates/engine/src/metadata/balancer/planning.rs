@@ -167,7 +167,7 @@ impl Tick<'_> {
         if let Some(down) = listed(self.in_state(&[BrokerState::Down]).into_iter().filter(|id| !image.is_in_maintenance(BrokerId(*id)))) {
             Some(format!("for {down} to return, or for milena.balancer.broker.timeout.ms"))
         } else if let Some(silent) = self.without_report() {
-            Some(format!("for a load report from {silent}; earlier releases send none"))
+            Some(format!("for a load report from {silent}"))
         } else if partitions.any(|partition| is_moving(partition) && partition.leader.is_some()) {
             Some("for the reassignments in progress".to_owned())
         } else {

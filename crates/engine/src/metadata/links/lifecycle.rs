@@ -74,7 +74,7 @@ impl Metadata {
                 notes.into_iter().filter_map(|note| stored::note_record(&self.image, &name, note)).collect()
             }
             (LinkStep::NoteStops(causes), Active | Paused) => self.note_stops(&link, &causes),
-            (LinkStep::NoteConflicts(groups), Active) => self.note_conflicts(&link, &groups)?,
+            (LinkStep::NoteConflicts(groups), Active) => self.note_conflicts(&link, &groups),
             (LinkStep::Promote(copied), Frozen) => [
                 enter(Promoted),
                 self.end_copying(&link, &copied, 1)?,

@@ -32,7 +32,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use self::access::{SourceAccess, SourceAcl, SourceQuota};
-pub(super) use self::reports::notes_conflicts;
 pub use self::selection::Wave;
 pub use self::stored::LinkedTopic;
 pub(super) use self::topics::is_copied_option;
@@ -131,8 +130,6 @@ pub struct LinkChange {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LinkStep {
-    /// A broker of the previous release sends the alias.
-    #[serde(alias = "CreateExcluding")]
     Create {
         spec: Box<LinkSpec>,
         connection: LinkConnection,
@@ -252,6 +249,7 @@ pub enum LinkError {
     DeletionDisabled,
     #[error("the producer IDs or leader epochs are exhausted")]
     Exhausted,
+    /// Only a controller of the previous release returns it.
     #[error("{0}")]
     Gate(String),
     #[error("topic `{0}` is protected from deletion; remove milena.protection.enable on the source, or fail over and remove it here")]

@@ -3,20 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Link;
 use super::stored::{self, CONFLICT, REPORT, STOPPED, resource};
-use super::{Link, LinkChange, LinkError, LinkStep};
 use crate::metadata::configs::MAX_TEXT;
 use crate::metadata::gates::{LINK_CONFLICTS, LINK_REPORTS};
-use crate::metadata::{Metadata, Record, Request};
+use crate::metadata::{Metadata, Record};
 
 const REPORT_BYTES_MAX: usize = 1 << 20;
 
-pub(in crate::metadata) fn notes_conflicts(request: &Request) -> bool {
-    matches!(request, Request::Link(LinkChange { step: LinkStep::NoteConflicts(_), .. }))
-}
-
 impl Metadata {
-    pub(super) fn note_conflicts(&self, link: &Link, groups: &BTreeMap<String, BTreeSet<String>>) -> Result<Vec<Record>, LinkError> {
+    pub(super) fn note_conflicts(&self, link: &Link, groups: &BTreeMap<String, BTreeSet<String>>) -> Vec<Record> {
         let mut records = Vec::new();
         for linked in self.image.linked_topics(&link.name) {
             let resource = stored::topic_resource(linked.topic.id);
@@ -26,11 +22,8 @@ impl Metadata {
             values.extend(keys.filter(|key| key.len() <= MAX_TEXT).map(|key| (key, String::new())));
             records.extend(stored::replace(&self.image, &resource, &values));
         }
-        if records.is_empty() {
-            return Ok(records);
-        }
-        let level = self.open_gate(&self.image, LINK_CONFLICTS).map_err(|error| LinkError::Gate(error.to_string()))?;
-        Ok(level.into_iter().chain(records).collect())
+        let level = self.image.level_record(LINK_CONFLICTS).filter(|_| !records.is_empty());
+        level.into_iter().chain(records).collect()
     }
 
     pub(super) fn note_stops(&self, link: &Link, causes: &BTreeMap<String, String>) -> Vec<Record> {

@@ -5,7 +5,7 @@ use milena_config::properties::Properties;
 use super::*;
 use crate::metadata::brokers::tests::{start, step, with_brokers};
 use crate::metadata::topics::tests::{create, topic};
-use crate::metadata::{AlterConfigs, CreateTopic, RegisterBroker, Reply, advertised_features};
+use crate::metadata::{AlterConfigs, CreateTopic, RegisterBroker, Reply, Request, advertised_features};
 use crate::types::{PartitionIndex, TopicId};
 
 fn with_topics(mut metadata: Metadata) -> Metadata {
@@ -41,7 +41,7 @@ fn old_broker(id: i32, life: u8) -> Request {
 
 #[test]
 fn an_unset_minimum_follows_the_replicas() {
-    assert!(!with_brokers(&[1, 2]).image().uses(DEFAULT_MIN_ISR), "two brokers behave as in the previous release");
+    assert!(!with_brokers(&[1, 2]).image().uses(DEFAULT_MIN_ISR), "two brokers do not need the feature");
     let metadata = with_topics(with_brokers(&[1, 2, 3]));
     assert_eq!(minimums(&metadata), [1, 1, 2]);
     assert!(metadata.image().uses(DEFAULT_MIN_ISR));
@@ -72,8 +72,6 @@ fn an_older_cluster_keeps_its_stored_value_until_that_is_deleted() {
     metadata.replay(&record(origin_resource(), None));
     let mut metadata = with_topics(metadata);
     step(&mut metadata, Request::RegisterBroker(start(2, 2)));
-    let refusal = alter(&mut metadata, Operation::Delete).unwrap_err();
-    assert!(refusal.starts_with("broker 3 runs a release without"), "{refusal}");
     step(&mut metadata, Request::RegisterBroker(start(3, 2)));
     restart_with(&mut metadata, "");
     assert_eq!(minimums(&metadata), [1, 1, 1]);

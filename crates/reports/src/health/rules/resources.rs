@@ -172,7 +172,7 @@ fn certificate(id: i32, listener: &str, seconds: i64) -> Option<Finding> {
 fn refused_reload(id: i32, reload @ RefusedReload { listener, reason, .. }: &RefusedReload) -> Finding {
     let message =
         format!("node {id} keeps the previous security settings of listener {listener}, because it refused the new ones: {reason}");
-    let remedy = if reload.endangers_restart() {
+    let remedy = if reload.prevents_rejoining {
         format!(
             "Correct the files before node {id} restarts. With them, it may not start, or other nodes and clients may refuse it. It \
              reloads them within seconds."

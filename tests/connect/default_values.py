@@ -348,6 +348,7 @@ def begin_repairs_in_place(pipeline: Pipeline) -> None:
     sink(pipeline, "other", name, latest)
     until("the position of the other sink", lambda: pipeline.rest.call("GET", "/connectors/other/offsets")[1].get("offsets"))
     database.sql('DELETE FROM "pr$ces" WHERE id = 2')
+    # A stored configuration may still have an option that no longer exists.
     capture(
         pipeline, "kept", "pr.ces", {"faithful.copy": "true", "repair.delay.ms": 0, "skipped.operations": "none", "repair.enabled": "false"}
     )

@@ -136,7 +136,7 @@ def upgraded_workers(site: Site) -> None:
     workers = [pipeline.worker]
     pipeline.start_worker()
     workers.append(pipeline.worker)
-    repairs = {"faithful.copy": "true", "repair.enabled": "true", "repair.delay.ms": 200, "column.exclude.list": "public.t.hidden"}
+    repairs = {"faithful.copy": "true", "repair.delay.ms": 200, "column.exclude.list": "public.t.hidden"}
     pipeline.source(repairs)
     pipeline.sink("out", {"topics": pipeline.topic("t"), "faithful.copy": "true"})
     row = {"id": 1, "price": decimal("12.34")}
@@ -150,7 +150,7 @@ def upgraded_workers(site: Site) -> None:
         pipeline.start_worker()
         workers[index] = pipeline.worker
         if number == 3:
-            # A worker of the release would take these offsets for those of 0.2.0, unless the connector's record says otherwise.
+            # A connector that this tree has created must continue on the release, although its offsets have no stamp.
             produce(pipeline, "later", [row])
             commit_without_stamp(pipeline, "later")
             pipeline.put("later", lake(pipeline, "later"))

@@ -87,9 +87,6 @@ pub struct TaskContext {
     /// How long the task can stand still before another may take its place.
     #[doc(hidden)]
     pub lease: Option<Duration>,
-    /// Whether a worker of the group runs an earlier release than 0.12.0.
-    #[doc(hidden)]
-    pub has_older_workers: bool,
     /// For a source that runs in a worker.
     #[doc(hidden)]
     pub destinations: Option<Arc<dyn Destinations>>,
@@ -98,6 +95,6 @@ pub struct TaskContext {
 impl TaskContext {
     /// The context of a task without exactly-once delivery, for example in a connector's tests.
     pub fn new(connector: impl Into<String>, task: u32, config: Config) -> Self {
-        Self { connector: connector.into(), task, config, exactly_once: false, lease: None, has_older_workers: false, destinations: None }
+        Self { connector: connector.into(), task, config, exactly_once: false, lease: None, destinations: None }
     }
 }

@@ -31,7 +31,7 @@ pub use crate::runtime::troubles::Trouble;
 use crate::single;
 use crate::storage::offsets::OffsetStore;
 use crate::worker::Compiled;
-use crate::{Error, Json, OwnedTask, Plugins, Properties, Result, SourceOffsets, Worker, json};
+use crate::{Error, Json, OwnedTask, Plugins, Properties, Result, Worker, json};
 
 /// The group keeps a killed process for its session timeout.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -140,12 +140,6 @@ impl Plan {
             return Err(Error::config(format_args!("the copy cannot start:\n- {}", warnings.join("\n- "))));
         }
         self.request_copies(offset, cluster, databases, discards).await?;
-        // Without this mark, release 0.11.0 would ignore `PGPORT` after a rollback, and connect to another server.
-        if offset.is_none() {
-            let mut conventions = SourceOffsets::default();
-            conventions.set(json!({ "server": self.name }), json!({ "conventions": "libpq" }));
-            store.write(&format!("{}-conventions", self.name), &conventions).await?;
-        }
         Ok(Admission { is_new: offset.is_none(), warnings })
     }
 

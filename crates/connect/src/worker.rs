@@ -141,7 +141,6 @@ impl WorkerBuilder {
             health: watch::Sender::new(Health::Starting),
             generation: 0.into(),
             lease: Default::default(),
-            has_older_workers: false.into(),
             control: Default::default(),
         };
         Worker::start(Arc::new(shared), listeners, if self.is_alone { Mode::Standalone } else { mode }).await

@@ -251,10 +251,6 @@ impl<D: Database> SourceConnector for CaptureConnector<D> {
             offset.snapshot = Some(Progress::new(Replay::Everything));
             resume = Some(offset.to_json()?);
         }
-        // Such a worker would take the task over without repairs, unless it finds their former option.
-        if task.has_older_workers && task.config.flag(crate::faithful::KEY.name) && !task.config.flag("repair.enabled") {
-            return Err(Error::retriable("faithful.copy begins its repairs once every worker runs 0.12.0; upgrade the other workers"));
-        }
         let mut settings = Settings::new(task.config, D::NAMESPACE, task.exactly_once, format)?;
         settings.destinations = task.destinations;
         let settings = Arc::new(settings);

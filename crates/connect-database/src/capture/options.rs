@@ -66,7 +66,6 @@ pub(super) const OPTIONS: &[Key] = &[
     Key::with_default("max.batch.size", Kind::POSITIVE, "2048", "The number of records at which a batch is sent."),
 ];
 
-const FAITHFUL: &str = "faithful.copy always includes it";
 const NO_QUEUE: &str = "the reader stays one batch ahead of the producer";
 const RESTARTS: &str = "the worker restarts a failed task, as errors.restart.* configures";
 const NO_JMX: &str = "metrics are on the worker's /metrics route";
@@ -77,9 +76,6 @@ const NO_SOURCE_TYPES: &str = "schemas do not carry the database's type names; r
 
 /// A database's own table precedes this one.
 pub(super) const FOREIGN: &[ForeignOption] = &[
-    ForeignOption::harmless("repair.enabled", FAITHFUL),
-    ForeignOption::harmless("repair.atomic", FAITHFUL),
-    ForeignOption::harmless("topic.names.unique", FAITHFUL),
     ForeignOption::harmless("max.queue.*", NO_QUEUE),
     ForeignOption::harmless("poll.*", NO_QUEUE),
     ForeignOption::harmless("queue.provider.type", NO_QUEUE),

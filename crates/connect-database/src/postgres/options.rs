@@ -65,7 +65,6 @@ const CONFIRMS: &str = "the slot is always confirmed up to the committed offset;
 const ONE_DATABASE: &str = "a connector reads only database.dbname; use schema.include.list or schema.exclude.list";
 
 pub(super) const FOREIGN: &[ForeignOption] = &[
-    ForeignOption::harmless("time.offsets.kept", "a timetz always keeps its offset"),
     ForeignOption::harmless("database.tcpKeepAlive", "TCP keepalives are always on"),
     ForeignOption::harmless("database.include.list", "Debezium ignores it for PostgreSQL too"),
     ForeignOption::refused("database.exclude.list", ONE_DATABASE),

@@ -78,7 +78,6 @@ const RETRIES: &str = "an outage is retried without limit";
 const ONE_CONNECTION: &str = "each task has one connection";
 const OTHER_DATABASE: &str = "it applies to another database";
 const JAVA_NAMING: &str = "Java classes cannot be loaded; use collection.name.format, or the transforms RegexRouter and ReplaceField";
-const EXACT_NOTATION: ForeignOption = ForeignOption::harmless("exact.notation", "only inexact.fields lets a value change its notation");
 const TABLE_NAMING: &[&str] =
     &["io.debezium.sink.naming.DefaultCollectionNamingStrategy", "io.debezium.connector.jdbc.naming.DefaultTableNamingStrategy"];
 
@@ -97,7 +96,6 @@ const DEBEZIUM_FOREIGN: &[ForeignOption] = &[
     ForeignOption::only("dialect.postgres.postgis.schema", &["public"], "geometries are written as well-known binary; remove the option"),
     ForeignOption::harmless("dialect.postgres.unnest.insert.enabled", "a statement always has several rows"),
     ForeignOption::harmless("dialect.sqlserver.*", OTHER_DATABASE),
-    EXACT_NOTATION,
     ForeignOption::harmless("flush.max.retries", RETRIES),
     ForeignOption::harmless("flush.retry.delay.ms", RETRIES),
     ForeignOption::harmless("hibernate.c3p0.*", ONE_CONNECTION),
@@ -118,7 +116,6 @@ const CONFLUENT_FOREIGN: &[ForeignOption] = &[
     ForeignOption::only("date.calendar.system", &["PROLEPTIC_GREGORIAN"], "dates before 1582 are Gregorian too; remove the option"),
     ForeignOption::harmless("date.timezone", "a date is written as the record has it"),
     ForeignOption::only("dialect.name", &["PostgreSqlDatabaseDialect", "MySqlDatabaseDialect"], "the URL names the database; remove it"),
-    EXACT_NOTATION,
     ForeignOption::only(
         "jdbc.credentials.provider.class",
         &["io.confluent.connect.jdbc.util.DefaultJdbcCredentialsProvider"],

@@ -84,7 +84,7 @@ pub(super) fn remaining(setup: &Setup, evidence: OutputRecord) -> OutputRecord {
     }
 }
 
-/// Whether earlier releases applied the mark `rounds` to this connector.
+/// Whether earlier releases applied the mark `rounds` to this connector. `exact.notation` has no other effect any more.
 fn would_round(setup: &Setup) -> bool {
     let config = &setup.config;
     setup.keys.iter().any(|key| key.name == "widen.columns") && !config.flag("widen.columns") && !config.flag("exact.notation")

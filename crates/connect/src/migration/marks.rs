@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 pub(crate) struct OutputRecord {
     /// 1 is the output of release 0.2.0, and 2 is today's. `None` if the stored state fitted both.
     pub(super) version: Option<u32>,
-    /// Whether a sink has the paths and names of 0.2.0. Without it, a worker of 0.11.0 guesses that from the offsets.
+    /// Whether a sink has the paths and names of 0.2.0.
     #[serde(rename = "legacy")]
     pub(super) is_legacy: Option<bool>,
     /// Whether a sink lets the database round values.
@@ -34,9 +34,8 @@ impl OutputRecord {
         self.version != Some(2) || self.is_legacy == Some(true) || self.rounds
     }
 
-    /// `later_defaults` gives a mirror today's defaults on a worker of 0.11.0 too.
     pub(crate) fn to_json(self) -> Json {
-        json!({ "version": self.version, "legacy": self.is_legacy, "rounds": self.rounds, "later_defaults": true })
+        json!({ "version": self.version, "legacy": self.is_legacy, "rounds": self.rounds })
     }
 }
 

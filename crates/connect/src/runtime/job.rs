@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -167,7 +166,6 @@ impl JobContext {
         let mut context = TaskContext::new(connector, task, setup.config.clone());
         context.exactly_once = self.shared.settings.exactly_once();
         context.lease = self.shared.lease.duration().into_iter().chain(self.max_pause(setup)).min();
-        context.has_older_workers = self.shared.has_older_workers.load(Ordering::Relaxed);
         context
     }
 

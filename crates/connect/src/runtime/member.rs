@@ -30,8 +30,9 @@ struct Metadata {
     owned: BTreeSet<Job>,
     /// Makes the metadata differ on each join. For unchanged metadata, the coordinator would not start a rebalance.
     generation: i32,
-    /// Releases before 0.12.0 send none.
-    release: Option<String>,
+    /// Only a leader of release 0.12.0 reads it, to compute `are_all_current`.
+    #[serde(skip_deserializing)]
+    release: &'static str,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -40,8 +41,8 @@ struct Assignment {
     /// A hash of all jobs that the leader knew. A member that sees other jobs rejoins, without waiting for a heartbeat to tell it.
     basis: u64,
     rejoin_in_ms: Option<u64>,
-    /// Whether each member has sent its release.
-    #[serde(default)]
+    /// Always true. A member of release 0.12.0 starts no capture with `faithful.copy` without it.
+    #[serde(skip_deserializing)]
     are_all_current: bool,
 }
 
@@ -126,7 +127,6 @@ impl Member {
         let assignment = self.join().await?;
         let generation = self.session.group.generation();
         tracing::info!(generation, jobs = assignment.jobs.len(), "jobs_assigned");
-        self.shared.has_older_workers.store(!assignment.are_all_current, Ordering::Relaxed);
         self.shared.metrics.rebalances.add(1);
         self.shared.generation.store(generation, Ordering::Relaxed);
         self.shared.health.send_replace(Health::Healthy);
@@ -152,8 +152,7 @@ impl Member {
     async fn join(&mut self) -> Result<Assignment, Interruption> {
         // A heartbeat failure may have interrupted the wait. The metadata must not omit a job that is still stopping.
         self.supervisor.assign(Assigned::Jobs(self.owned.clone())).await;
-        let metadata =
-            Metadata { owned: self.owned.clone(), generation: self.session.group.generation(), release: Some(super::VERSION.to_owned()) };
+        let metadata = Metadata { owned: self.owned.clone(), generation: self.session.group.generation(), release: super::VERSION };
         let assignments = match self.session.group.join(json!(metadata).to_string().into()).await? {
             Some(members) => self.lead(members).await.map_err(Interruption::Failed)?,
             None => BTreeMap::new(),
@@ -168,13 +167,11 @@ impl Member {
     async fn lead(&self, members: BTreeMap<String, Bytes>) -> Result<BTreeMap<String, Bytes>> {
         self.shared.configs.read_to_end().await?;
         let jobs = self.shared.configs.read(|state| state.jobs());
-        let is_current = |metadata: &Bytes| serde_json::from_slice(metadata).is_ok_and(|metadata: Metadata| metadata.release.is_some());
-        let are_all_current = members.values().all(is_current);
         let owned = |metadata: &[u8]| serde_json::from_slice(metadata).map(|metadata: Metadata| metadata.owned).unwrap_or_default();
         let owned = members.into_iter().map(|(member, metadata)| (member, owned(&metadata))).collect();
         let plan = assign(&jobs, owned);
         let (basis, rejoin_in_ms) = (basis(&jobs), plan.needs_another_round.then_some(0));
-        let encode = |(member, jobs)| (member, json!(Assignment { jobs, basis, rejoin_in_ms, are_all_current }).to_string().into());
+        let encode = |(member, jobs)| (member, json!(Assignment { jobs, basis, rejoin_in_ms, are_all_current: true }).to_string().into());
         Ok(plan.assigned.into_iter().map(encode).collect())
     }
 

@@ -37,7 +37,7 @@ mod topic_creation;
 pub(crate) mod troubles;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, Ordering};
 
 use milena_client::admin::Admin;
 use tokio::sync::{Mutex, watch};
@@ -73,8 +73,6 @@ pub(crate) struct Shared {
     pub(crate) health: watch::Sender<Health>,
     pub(crate) generation: AtomicI32,
     pub(crate) lease: lease::Lease,
-    /// Whether a member of the group runs an earlier release than 0.12.0.
-    pub(crate) has_older_workers: AtomicBool,
     /// Makes this worker's changes to connectors take turns.
     pub(crate) control: Mutex<()>,
 }

@@ -69,7 +69,7 @@ async fn dialect(scene: &Scene, worker: &Worker) -> Json {
     get(worker, &scene.expand("/connectors/{id}/config")).await["store.dialect"].clone()
 }
 
-/// The connector's last output record must be one with which a worker of 0.11.0 guesses nothing.
+/// The connector's last output record must mark it as migrated.
 async fn expect_migrated(scene: &Scene, is_legacy: bool) {
     let topic = scene.expand("{id}-configs");
     let ends = scene.cluster.admin().list_offsets(&[TopicPartition::new(&topic, 0)], milena_client::admin::OffsetSpec::Latest).await;
@@ -77,7 +77,7 @@ async fn expect_migrated(scene: &Scene, is_legacy: bool) {
     let records = scene.cluster.take(&topic, 0, end.try_into().unwrap()).await;
     let last = records.iter().rfind(|record| text(record.key()) == scene.expand("output-version-{id}")).unwrap();
     let stored = serde_json::from_slice::<Json>(last.value().unwrap()).unwrap();
-    let rewritten = json!({ "version": 2, "legacy": is_legacy, "rounds": false, "later_defaults": true });
+    let rewritten = json!({ "version": 2, "legacy": is_legacy, "rounds": false });
     // The other members do not concern an S3 sink.
     assert!(stored == rewritten || is_legacy && stored == json!({ "version": 2, "legacy": true }), "{stored}");
 }

@@ -32,9 +32,6 @@ struct Report {
     positions: Vec<(TaskId, i64)>,
     /// A coordinator starts no rebalance for a member that rejoins with unchanged data.
     join: u64,
-    /// Always true. A leader of release 0.11.0 gives no task to a member without it.
-    #[serde(skip_deserializing)]
-    can_sort: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -45,9 +42,6 @@ pub(super) struct Assignment {
     pub(super) local: Option<BTreeSet<TaskId>>,
     /// Why the application cannot go on.
     pub(super) error: Option<String>,
-    /// True with a share. A member of release 0.11.0 uses no watermarks without it.
-    #[serde(skip_deserializing)]
-    sorts: bool,
 }
 
 /// The tasks of an instance that serves queries.
@@ -122,7 +116,7 @@ impl CustomAssignor for Membership {
         }
         let (process, address) = (directory.process_id.clone(), environment.config.application_server.clone());
         let join = self.joins.fetch_add(1, Ordering::Relaxed);
-        to_json(&Report { process, address, positions: positions.into_iter().collect(), join, can_sort: true })
+        to_json(&Report { process, address, positions: positions.into_iter().collect(), join })
     }
 
     fn assign(&self, members: &[AssignorMember], partition_counts: &BTreeMap<String, i32>) -> BTreeMap<String, MemberAssignment> {
@@ -151,8 +145,7 @@ impl CustomAssignor for Membership {
         let hosts = hosts(eligible.iter().map(|(_, report)| report).zip(&shares));
         let encode = |((member, report), share): (&(&AssignorMember, Report), Share)| {
             let partitions = Vec::from_iter(share.active.difference(&blocked).flat_map(|task| self.instance.inputs_of(*task, &counts)));
-            let assignment =
-                Assignment { share, hosts: hosts.clone(), local: local.get(&report.process).cloned(), error: None, sorts: true };
+            let assignment = Assignment { share, hosts: hosts.clone(), local: local.get(&report.process).cloned(), error: None };
             (member.id.clone(), MemberAssignment::new(partitions, to_json(&assignment)))
         };
         eligible.iter().zip(shares).map(encode).collect()

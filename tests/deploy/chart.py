@@ -90,7 +90,7 @@ def upgrades(plane: ControlPlane, work: Path) -> None:
     flags = [*helm[1:], "--no-hooks"]
     size = ["--set", "image.repository=milena,replicas=6,controllers=5"]
     refuses([HELM, "install", "big", CHART, *flags, *size], {"protocols.client=SASL_SSL": "set protocols.internal"})
-    run(HELM, "install", "big", RELEASED_CHART, *flags, *size)
+    run(HELM, "install", "big", RELEASED_CHART, *flags, *size, "--set", "security.enabled=false")
     upgrade = [HELM, "upgrade", "big", CHART, *flags]
     refuses([*upgrade, *size], {"image.tag=new": "security.enabled=false"})
     refuses(upgrade, {"image.repository=milena,security.enabled=false": "--reset-then-reuse-values"})

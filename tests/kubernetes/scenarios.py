@@ -183,26 +183,32 @@ def renewal(space: Namespace) -> None:
 
 
 def previous(space: Namespace) -> None:
-    """An installation of the previous release without the restart Job gains it, keeps its data, and can return to that revision."""
+    """An installation with the previous release's defaults keeps its data and its Secrets through an upgrade and a rollback."""
     space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
-    chart = previous_release.source() / "deploy/helm/milena"
-    space.run(f"helm install events {chart} --values values.yaml --set rollingRestart.enabled=false")
+    space.run(f"helm install events {previous_release.source() / 'deploy/helm/milena'} --values values.yaml")
     space.await_ready()
     identity = "kubectl get pvc --output 'jsonpath={.items[*].spec.volumeName}'; kubectl exec events-0 -- printenv CLUSTER_ID"
-    before, pods = space.run(identity), space.pod_ids()
-    with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
-        check("security.enabled=false" in space.attempt(UPGRADE).stderr, "a plain installation is not refused")
-        space.add_values(PLAIN)
+    before, pods, secrets = space.run(identity), space.pod_ids(), space.secrets()
+
+    def images() -> set[str]:
+        return {pod["spec"]["containers"][0]["image"] for pod in space.pods()}
+
+    with Workload(space.login()) as workload:
         notes = space.run(f"{UPGRADE} --set rollingRestart.enabled=false")
         check("No pod was restarted" in notes and space.pod_ids() == pods, "the Job cannot be disabled")
         notes = space.run(UPGRADE)
         check(not space.pod_ids() & pods and space.run(identity) == before, "the upgrade has kept a pod, or lost the volumes or the ID")
+        upgraded = images()
         workload.verify("an upgrade from the previous release")
         space.run("helm rollback events 1")
-        space.run(notes[notes.index("    job() {"):])
-        images = {pod["spec"]["containers"][0]["image"] for pod in space.pods()}
-        check(images == {f"local/milena:{previous_release.version()}"}, "a pod is not rolled back")
+        check(images() == {f"local/milena:{previous_release.version()}"}, "a pod is not rolled back")
         workload.verify("a rollback to the previous release")
+        # The second revision has no restart Job, so the command in the notes of the third restarts the pods.
+        space.run("helm rollback events 2")
+        space.run(notes[notes.index("    job() {"):])
+        check(images() == upgraded, "the command in the notes has kept a pod")
+        workload.verify("a rollback to a revision without the Job")
+    check(space.secrets() == secrets, "a Secret has changed")
 
 
 def obstacles(space: Namespace) -> None:

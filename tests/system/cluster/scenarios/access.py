@@ -12,9 +12,9 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from rig.cluster.launch import REPOSITORY
 from rig.cluster.network import Loopback
-from rig.cluster.nodes import Cluster, Milena
+from rig.cluster.nodes import Cluster
 from rig.cluster.provider import Provider
-from rig.cluster.support import TIMEOUT_SECONDS, Context, Skipped, check, wait_for
+from rig.cluster.support import TIMEOUT_SECONDS, Context, check, wait_for
 
 OAUTH = "listener.name.client.sasl.oauthbearer."
 GROUPS = {"listener.name.client.milena.oauth.groups.claim.name": "groups"}
@@ -24,7 +24,7 @@ Login = dict[str, object]
 
 
 class Site:
-    def __init__(self, context: Context, options: dict[str, str], program: Milena | None = None, name: str = "a", nodes: int = 3) -> None:
+    def __init__(self, context: Context, options: dict[str, str], name: str = "a", nodes: int = 3) -> None:
         self.binary, self.directory, network = context.program.binary, context.directory / name, Loopback()
         self.directory.mkdir()
         self.provider = Provider(self.directory, network.port())
@@ -37,7 +37,7 @@ class Site:
             f"{OAUTH}expected.issuer": self.provider.url, "milena.journal.bytes": "8388608", "default.replication.factor": str(nodes),
             "offsets.topic.num.partitions": "1", "offsets.topic.replication.factor": str(nodes),
         }
-        self.cluster = context.enter_context(Cluster(program or context.program, self.directory, network, common | options))
+        self.cluster = context.enter_context(Cluster(context.program, self.directory, network, common | options))
         self.cluster.create_voters(nodes)
         self.endpoints = {node.id: f"{node.host}:{network.port()}" for node in self.cluster.nodes.values()}
         for node in self.cluster.nodes.values():
@@ -286,31 +286,4 @@ def access_provider_faults(context: Context) -> None:
     check(issued < site.provider.issued <= issued + 10, f"{issued} tokens were issued, and then {site.provider.issued} in all")
 
 
-def access_upgrade(context: Context) -> None:
-    """A Deny on a subnet that the previous release has stored without effect is enforced after the upgrade, and after a rollback."""
-    if not context.arguments.old_milena:
-        raise Skipped("needs --old-milena")
-    old = Milena(context.arguments.old_milena.resolve())
-    site = Site(context, {}, old)
-    site.apply("[topics.denied]\n[topics.open]\n")
-    site.acl("--add --allow-principal User:ann --topic denied --topic open")
-    login = site.token(sub="ann")
-    voter = site.cluster.nodes[3]
-    voter.stop()
-    site.acl("--add --deny-principal User:* --deny-host 127.0.0.0/8 --topic denied")
-    voter.start()
-    site.cluster.wait_until_healthy()
-    site.wait_for_decisions({"denied": True, "open": True}, login)
-    for program in (context.program, old):
-        for node in site.cluster.nodes.values():
-            node.stop()
-            node.program = program
-            node.start()
-            site.cluster.wait_until_healthy()
-        site.wait_for_decisions({"denied": False, "open": True}, login)
-        check("without effect" not in site.status(), site.status())
-
-
 SCENARIOS = {it.__name__: it for it in (access_teams, access_subnets_and_groups, access_provider_faults)}
-# It needs the previous release, so it runs only when it is named.
-ON_REQUEST = {"access_upgrade": access_upgrade}

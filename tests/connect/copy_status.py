@@ -13,7 +13,7 @@ from databases import PASSWORD, Database, MariaDb, Postgres
 from rig.servers import TIMEOUT_SECONDS, Site, stop, until
 from table_readers import Reader
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
+REPOSITORY = Path(__file__).resolve().parents[2]
 
 
 def hold(site: Site, database: Database, name: str, statements: str) -> subprocess.Popen[str]:
@@ -118,8 +118,8 @@ def postgres_copy_manual(site: Site) -> None:
         INSERT INTO customers (email) VALUES ('a'), ('b'); INSERT INTO a_orders (customer, price) VALUES (1, 1.5), (2, 2);
         INSERT INTO carts DEFAULT VALUES
     """)
-    page = (DOCS / "manual/databases.md").read_text().split("## Capturing changes into topics")[0]
-    page += (DOCS / "reference/copy.md").read_text()
+    page = (REPOSITORY / "docs/manual/databases.md").read_text().split("## Capturing changes into topics")[0]
+    page += (REPOSITORY / "docs/reference/copy.md").read_text()
     for host, name in (("db-1", "source"), ("db-2", "target")):
         page = page.replace(f"postgres://app@{host}/shop", re.sub(r":[^:/]*@", "@", url(database, name)))
     first, preparation, last = re.findall(r"^```sh\n(.*?)^```", page, re.MULTILINE | re.DOTALL)

@@ -35,8 +35,8 @@ def documented_in_full(root: Path) -> Iterator[str]:
     for name, first, last in matches(r"^\| \d+ \| (\w+) \| (\d+)(?:-(\d+))? \|", page(root, "protocol.md")):
         yield from (f"version of {name}: {version}" for version in range(int(first), int(last or first) + 1))
     yield from found("log event", r"^\| `(\w+)` \|", page(root, "log-events.md"))
-    yield from found("metric with Kafka's name", r'"([a-z]+(?:_[a-z]+)+)"', source(root, "broker", "kafka_names"))
-    yield from found("broker route", r'"(/\w+)"\) =>', source(root, "broker", "metrics_listener"))
+    yield from found("metric with Kafka's name", r'"([a-z]+(?:_[a-z]+)+)"', source(root, "*", "kafka_names"))
+    yield from found("broker route", r'"(/\w+)"\) =>', source(root, "*", "metrics_listener"))
     yield from routes(root, "connect")
     for method, path in matches(r'^ +\("([A-Z]+)", "(/[^"]*)"', source(root, "http-proxy", "route")):
         yield f"http-proxy route: {method} {path}"

@@ -35,6 +35,14 @@ pub(crate) fn own_cargo() -> PathBuf {
     std::env::var_os("CARGO").map_or_else(|| PathBuf::from("cargo"), PathBuf::from)
 }
 
+/// Cargo for the tests of the whole workspace. Unless `CARGO_INCREMENTAL` is set, it does not compile incrementally, so that it reuses the
+/// build of `examples/pipe-a-file`.
+pub(crate) fn cargo_for_all_tests() -> Command {
+    let mut command = Command::new(own_cargo());
+    command.env("CARGO_INCREMENTAL", std::env::var_os("CARGO_INCREMENTAL").unwrap_or_else(|| "0".into()));
+    command
+}
+
 /// What cargo prints, for a tool to read.
 pub(crate) fn cargo_output(root: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
     let output = Command::new(own_cargo()).args(arguments).current_dir(root).output().context("cargo")?;

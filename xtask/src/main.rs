@@ -18,7 +18,6 @@ const USAGE: &str = "usage: cargo xtask <command>
   test CRATE [ARGS]   tests one crate with the workspace's build; ARGS, such as a filter or --lib, go to `cargo test`
   check CRATE         runs clippy on one crate with the workspace's build
   build               builds all debug binaries with the workspace's build
-  build --tests       compiles what `test` runs
   build --examples    builds the examples with the workspace's build, and prints their directory
   build --optimized-helpers
                       builds the load generator and the Streams examples in release mode, and prints their directory
@@ -105,7 +104,6 @@ fn run(words: &[&str]) -> Result<()> {
         ["features"] => features::all(&root),
         ["features", "--minimal"] => features::minimal(&root),
         ["build"] => verify::build(&root),
-        ["build", "--tests"] => verify::build_tests(&root),
         ["build", "--examples"] => verify::build_examples(&root),
         ["build", "--optimized-helpers"] => outside::print_optimized_helpers(&root),
         ["compat", "security"] => outside::security(&root),

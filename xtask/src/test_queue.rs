@@ -15,7 +15,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use crate::command::{own_cargo, target_directory};
+use crate::command::{cargo_for_all_tests, target_directory};
 
 /// Each program also runs one test for each core, so more workers would only use more memory.
 const MAX_WORKERS: usize = 4;
@@ -25,7 +25,7 @@ pub(crate) struct Program {
     /// The directory of its package and the name of its target, such as `broker/it`.
     pub(crate) name: String,
     executable: PathBuf,
-    package_name: String,
+    pub(crate) package_name: String,
     package_directory: PathBuf,
 }
 
@@ -58,7 +58,7 @@ struct Profile {
 
 /// Runs `cargo test --no-run` with these arguments, and returns the programs. Cargo reports its progress and errors as usual.
 pub(crate) fn compile(root: &Path, arguments: &[&str]) -> Result<Vec<Program>> {
-    let mut cargo = Command::new(own_cargo());
+    let mut cargo = cargo_for_all_tests();
     cargo.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(arguments);
     let output = cargo.current_dir(root).stderr(Stdio::inherit()).output().context("cargo")?;
     ensure!(output.status.success(), "compiling the tests: {}", output.status);

@@ -4,12 +4,11 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::command::{cargo, own_cargo, target_directory};
+use crate::command::{cargo, cargo_for_all_tests, target_directory};
 use crate::one_crate::ANCHOR;
 use crate::test_queue::{self, Job, Program};
 use crate::{codegen, docs, tidy};
@@ -85,9 +84,16 @@ pub fn test_with_sweeps(root: &Path) -> Result<()> {
     test_queue::run(root, jobs)
 }
 
-/// Compiles what [`test`] runs, except the doc tests.
-pub fn build_tests(root: &Path) -> Result<()> {
-    compile_tests(root).map(drop)
+/// The packages whose tests [`product_sweeps`] runs.
+pub(crate) fn packages_with_sweeps(root: &Path) -> Result<Vec<String>> {
+    let filters: Vec<&str> = SWEEPS.into_iter().flat_map(filters).collect();
+    let mut packages = Vec::new();
+    for program in compile_tests(root)? {
+        if is_selected(&program.test_names()?, &filters) {
+            packages.push(program.package_name);
+        }
+    }
+    Ok(packages)
 }
 
 /// Runs the tests that [`test`] leaves out.
@@ -133,7 +139,7 @@ fn ordinary_jobs(root: &Path, programs: &[Program]) -> VecDeque<Job> {
         command.arg("--quiet").args(&skips);
         jobs.push_back(Job { name: program.name.clone(), command });
     }
-    let mut command = Command::new(own_cargo());
+    let mut command = cargo_for_all_tests();
     command.args(["test", "--no-fail-fast", "--doc", "--quiet"]).args(product_crates()).current_dir(root);
     jobs.push_back(Job { name: "doc tests".to_owned(), command });
     jobs
@@ -147,7 +153,7 @@ fn sweep_jobs(programs: &[Program], sweeps: &[&str]) -> Result<VecDeque<Job>> {
         let filters = filters(sweep);
         let earlier_jobs = jobs.len();
         for (program, names) in programs.iter().zip(&test_names) {
-            if names.iter().any(|name| filters.iter().any(|filter| name.contains(filter))) {
+            if is_selected(names, &filters) {
                 let mut command = program.command(SWEEP_NICENESS);
                 command.arg("--quiet").args(&filters);
                 jobs.push_back(Job { name: format!("{} {sweep}", program.name), command });
@@ -156,6 +162,10 @@ fn sweep_jobs(programs: &[Program], sweeps: &[&str]) -> Result<VecDeque<Job>> {
         ensure!(jobs.len() > earlier_jobs, "the sweep {sweep} selects no test");
     }
     Ok(jobs)
+}
+
+fn is_selected(test_names: &[String], filters: &[&str]) -> bool {
+    test_names.iter().any(|name| filters.iter().any(|filter| name.contains(filter)))
 }
 
 /// Builds every binary with the features that the tests use, so that both share their compiled crates.

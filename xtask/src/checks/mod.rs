@@ -4,13 +4,14 @@
 //! lack of a privilege or of disk space, because a contributor's machine may lack them. A release check accepts no skip.
 //!
 //! Reading order: `table` (the file), `ci` and `release` (the two schedules), `process` (one command), `report` (the verdict),
-//! `passed` (CI's memory of earlier runs). The release check remembers through `record` (its results), `due` (which results count),
-//! `history` (what git knows) and `frozen` (its binary).
+//! `inputs` (the files that a check uses), `passed` (CI's memory of earlier runs). The release check remembers through `record` (its
+//! results), `due` (which results count), `history` (what git knows) and `frozen` (its binary).
 
 mod ci;
 mod due;
 mod frozen;
 mod history;
+mod inputs;
 mod passed;
 mod process;
 mod record;

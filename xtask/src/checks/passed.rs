@@ -7,10 +7,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::report::{Outcome, Verdict};
 
-/// Hashes its first argument and the files below the other ones. It fails if one of those paths has no file.
+/// Hashes its first argument, and the name, executable bit and content of each file that the other ones name.
 const HASH_INPUTS: &str = r#"
-    { echo "$1" && git ls-files -z --error-unmatch --cached --others --exclude-standard -- "${@:2}" | xargs -0 sha256sum; } |
-        sha256sum | cut -d ' ' -f 1"#;
+    { echo "$1" && stat --format=%A -- "${@:2}" | cut -c 4 && sha256sum -- "${@:2}"; } | sha256sum | cut -d ' ' -f 1"#;
 
 /// The file that exists if a command has passed with certain inputs.
 pub(super) struct Marker(PathBuf);
@@ -49,7 +48,7 @@ pub(super) fn run_once(root: &Path, name: &str, marker: Result<Marker>, run: imp
     outcome
 }
 
-/// A hash of `text` and of the files below `inputs`.
+/// A hash of `text` and of the files `inputs`. It fails if there is none.
 pub(super) fn hash_inputs(root: &Path, text: &str, inputs: &[&str]) -> Result<String> {
     output(root, "bash", &[&["-euo", "pipefail", "-c", HASH_INPUTS, "bash", text], inputs].concat())
 }
@@ -75,5 +74,15 @@ mod tests {
         assert_eq!(run(Outcome::new("a", Verdict::Passed)), Verdict::Passed);
         assert!(matches!(run(Outcome::new("a", Verdict::TimedOut)), Verdict::PassedBefore(_)));
         std::fs::remove_file(&path).unwrap();
+    }
+
+    #[test]
+    fn a_check_runs_if_its_inputs_cannot_be_read() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        for inputs in [&[][..], &["Cargo.toml", "no-such-file"]] {
+            let marker = Marker::new(root, "true", inputs);
+            assert!(marker.is_err(), "{inputs:?}");
+            assert_eq!(run_once(root, "a", marker, || Outcome::new("a", Verdict::TimedOut)).verdict, Verdict::TimedOut);
+        }
     }
 }

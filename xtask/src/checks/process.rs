@@ -39,7 +39,7 @@ impl Job<'_> {
 
     /// The output of such a job is printed in one piece when the job ends.
     fn runs_beside_the_foreground(&self) -> bool {
-        matches!(self.lane, Lane::Second | Lane::Background)
+        matches!(self.lane, Lane::Second | Lane::Sweeps | Lane::Background)
     }
 }
 
@@ -138,6 +138,8 @@ impl<'a> Shell<'a> {
         }
         command.args(["bash", "-euo", "pipefail", "-c", job.command]).current_dir(self.root);
         command.env("xtask", &self.xtask).env("target", self.root.join(target_directory(self.root))).env("PYTHONUNBUFFERED", "1");
+        // A check compiles each state of the sources once, so incremental state would only cost time and disk space.
+        command.env("CARGO_INCREMENTAL", "0");
         match job.milena {
             Some(milena) => command.env("milena", milena),
             None => command.env_remove("milena"),

@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use super::report::{Outcome, Verdict};
+use super::table::Part;
 
 pub(super) const FILE: &str = "tests/release-record.tsv";
 const HEADER: &str = "# The last result of each release check. `cargo xtask release-check` writes this file; commit it.\n\
@@ -106,6 +107,11 @@ impl Record {
 
     pub(super) fn row(&self, name: &str) -> Option<&Row> {
         self.rows.get(name)
+    }
+
+    /// Removes the rows of checks that no longer exist.
+    pub(super) fn keep_only(&mut self, parts: &[Part<'_>]) {
+        self.rows.retain(|name, _| parts.iter().any(|part| part.name == *name));
     }
 
     /// Replaces the check's row, except that a pass which does not count leaves one which does. Any failure replaces a pass.

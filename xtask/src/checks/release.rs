@@ -12,6 +12,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 
 use super::ci::TOTAL_LIMIT;
+use super::inputs::Workspace;
 use super::process::{Job, Shell, scratch_directory};
 use super::record::{self, Binary, Grade, Record, Row, Tree};
 use super::report::{Outcome, Verdict, summarize};
@@ -89,7 +90,8 @@ pub fn release_check_long(root: &Path, names: &[&str]) -> Result<()> {
 
 fn run_plain(root: &Path, table: &Table, selection: &Selection<'_>) -> Result<()> {
     let directory = scratch_directory(root)?.join("frozen");
-    let milena = || frozen::binary(root, table, &directory, || install(root));
+    let sources = || Ok(Workspace::read(root)?.sources_of_binary(table)?.into_iter().map(str::to_owned).collect());
+    let milena = || frozen::binary(root, &directory, sources, || install(root));
     Run::prepare(root, Shell::new(root)?, selection, Binary::Plain, milena)?.all(selection)
 }
 
@@ -215,6 +217,7 @@ impl<'a> Run<'a> {
         // The record is read again, because another lane or another run may have written it meanwhile.
         let mut record = Record::read(self.root)?;
         record.note(name, row);
+        record.keep_only(&Table::read(self.root)?.parts());
         record.write(self.root)?;
         Ok(outcome)
     }

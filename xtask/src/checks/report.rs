@@ -45,7 +45,7 @@ impl Outcome {
         !self.has_failed() && !self.skipped_parts.is_empty()
     }
 
-    fn print(&self) {
+    pub(super) fn print(&self) {
         let name = &self.name;
         let cpu_time = self.cpu_time.map(|time| format!(", {} CPU-s", time.as_secs())).unwrap_or_default();
         let times = format!("{} s{cpu_time}", self.elapsed.as_secs());

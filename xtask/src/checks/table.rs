@@ -11,7 +11,8 @@ pub(crate) const FILE: &str = "tests/checks.toml";
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct Table {
-    pub(crate) shared_inputs: Vec<String>,
+    pub(crate) components: Vec<String>,
+    pub(crate) listed_inputs: Vec<String>,
     pub(crate) suites_with_names: Vec<String>,
     pub(crate) not_checks: Vec<String>,
     #[serde(default, rename = "check")]
@@ -30,6 +31,10 @@ pub(crate) struct Check {
     pub(crate) minutes: u64,
     pub(crate) inputs: Option<Vec<String>>,
     #[serde(default)]
+    pub(crate) crates: Vec<String>,
+    #[serde(default)]
+    pub(crate) ignores: Vec<String>,
+    #[serde(default)]
     pub(crate) lane: Lane,
     pub(crate) ci: String,
 }
@@ -37,12 +42,13 @@ pub(crate) struct Check {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Lane {
+    First,
     #[default]
     Foreground,
     Second,
+    Sweeps,
     Alone,
     Background,
-    Last,
 }
 
 /// It has either one command or named parts.
@@ -106,8 +112,10 @@ impl Table {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let table: Self = toml::from_str(text)?;
         let mut names = BTreeSet::new();
-        for Check { name, .. } in &table.checks {
+        for Check { name, inputs, crates, ignores, lane, .. } in &table.checks {
             ensure!(names.insert(name), "two checks of CI are called {name}");
+            ensure!(inputs.is_some() || crates.is_empty() && ignores.is_empty(), "{name} always runs, because it has no `inputs`");
+            ensure!(inputs.is_none() || *lane != Lane::First, "{name} always runs, because it is in the first lane");
         }
         let mut names = BTreeSet::new();
         for ReleaseCheck { name, run, parts, .. } in &table.release_checks {
@@ -166,7 +174,7 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn table(entries: &str) -> Result<Table> {
-        Table::parse(&format!("shared-inputs = []\nsuites-with-names = []\nnot-checks = []\n{entries}"))
+        Table::parse(&format!("components = []\nlisted-inputs = []\nsuites-with-names = []\nnot-checks = []\n{entries}"))
     }
 
     #[test]
@@ -188,9 +196,11 @@ pub(crate) mod tests {
         for (entries, reason) in [
             (r#"check = [{ name = "a", ci = "x" }]"#, "missing field `minutes`"),
             (r#"check = [{ name = "a", minutes = 1, ci = "x", release = "y" }]"#, "unknown field `release`"),
+            (r#"check = [{ name = "a", minutes = 1, ci = "x", crates = ["b"] }]"#, "it has no `inputs`"),
+            (r#"check = [{ name = "a", minutes = 1, ci = "x", inputs = [], lane = "first" }]"#, "it is in the first lane"),
             (r#"release = [{ name = "a" }]"#, "either `run` or `parts`"),
             (r#"release = [{ name = "a", run = "x", parts = { b = "y" } }]"#, "either `run` or `parts`"),
-            (r#"release = [{ name = "a", run = "x", lane = "last" }]"#, "unknown variant `last`"),
+            (r#"release = [{ name = "a", run = "x", lane = "first" }]"#, "unknown variant `first`"),
             (r#"release = [{ name = "a", run = "x" }, { name = "a", run = "y" }]"#, "two release checks"),
             ("release = [{ name = 'a', run = 'x' }]\ncommand = [{ name = 'a', run = 'y' }]", "has the name of a release check"),
         ] {

@@ -20,7 +20,7 @@ pub(super) fn faults(root: &Path) -> Result<Vec<String>> {
 
 /// CI cannot remember the pass of a check with a stale path.
 fn missing_paths(root: &Path, table: &Table) -> Vec<String> {
-    let paths = table.checks.iter().flat_map(|check| check.inputs.iter().flatten()).chain(&table.shared_inputs);
+    let paths = table.checks.iter().flat_map(|check| check.inputs.iter().flatten()).chain(&table.listed_inputs);
     paths.filter(|path| !root.join(path).exists()).map(|path| format!("{FILE}: the path `{path}` does not exist")).collect()
 }
 

@@ -8,7 +8,8 @@ use crate::checks::table;
 
 /// Each part appends its name to the ignored file `ran`. `cuts` runs the ignored script `fault`.
 const TABLE: &str = r#"
-shared-inputs = ["crates"]
+components = []
+listed-inputs = []
 suites-with-names = []
 not-checks = []
 release = [
@@ -153,6 +154,16 @@ fn a_failed_part_stays_due_until_it_passes() {
 }
 
 #[test]
+fn a_run_removes_the_rows_of_deleted_checks() {
+    let repository = Repository::new("deleted");
+    assert!(repository.run(Binary::Plain));
+    repository.change(table::FILE, &TABLE.replace("pages =", "manual ="));
+    repository.run_named(Binary::Plain, &["self-test/manual"]).unwrap();
+    let record = Record::read(&repository.root).unwrap();
+    assert_eq!([CUTS, PAGES, "self-test/manual"].map(|name| record.row(name).is_some()), [true, false, true]);
+}
+
+#[test]
 fn a_check_reports_every_failing_part() {
     let repository = Repository::new("parts");
     repository.change(table::FILE, &TABLE.replace("echo ", "false "));
@@ -233,7 +244,7 @@ fn the_longest_part_starts_first_after_those_without_a_complete_run() {
 fn the_binary_is_built_again_only_when_its_sources_change() {
     let repository = Repository::new("frozen");
     let root = &repository.root;
-    let table = Table::read(root).unwrap();
+    let sources = || Ok(vec!["crates/journal/lib.rs".to_owned()]);
     let directory = root.join("target/frozen");
     let builds = Cell::new(0);
     let binary = || {
@@ -242,12 +253,12 @@ fn the_binary_is_built_again_only_when_its_sources_change() {
             repository.write("ran", &format!("build {}", builds.get()));
             Ok(root.join("ran"))
         };
-        std::fs::read_to_string(frozen::binary(root, &table, &directory, build).unwrap()).unwrap()
+        std::fs::read_to_string(frozen::binary(root, &directory, sources, build).unwrap()).unwrap()
     };
     assert_eq!(binary(), "build 1");
     repository.change("docs/other.md", "text");
     assert_eq!(binary(), "build 1");
     repository.write("crates/journal/lib.rs", "changed");
-    assert!(frozen::binary(root, &table, &directory, || anyhow::bail!("the build fails")).is_err());
+    assert!(frozen::binary(root, &directory, sources, || anyhow::bail!("the build fails")).is_err());
     assert_eq!(binary(), "build 2");
 }

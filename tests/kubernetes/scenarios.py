@@ -21,6 +21,8 @@ from workload import Requests, Workload
 PAGE = (REPOSITORY / "docs/manual/kubernetes.md").read_text()
 NODES = "--selector app.kubernetes.io/name=milena"
 PLAIN = "security: {enabled: false}"
+# For the scenarios that assert nothing about the delay before a pod is ready.
+SOON_READY = "readyAfterSeconds: 5"
 UPGRADE = "helm upgrade events deploy/helm/milena --values values.yaml"
 
 
@@ -166,7 +168,7 @@ def services(space: Namespace) -> None:
 
 def renewal(space: Namespace) -> None:
     """The Secrets survive a reinstallation, and can be replaced in a running cluster."""
-    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}")
+    space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}}", SOON_READY)
     space.run("helm install events deploy/helm/milena --values values.yaml")
     secrets = space.secrets()
     space.run_page("helm uninstall")
@@ -214,7 +216,7 @@ def previous(space: Namespace) -> None:
 def obstacles(space: Namespace) -> None:
     """A new installation has the Job by default. It stops at the first crashing pod, and at a partition with one replica."""
     space.add_values("image: {repository: local/milena}", "topics: {orders: {partitions: 6}, logs: {partitions: 1, retention.ms: 2d}}")
-    space.add_values(PLAIN)
+    space.add_values(PLAIN, SOON_READY)
     space.run("helm install events deploy/helm/milena --values values.yaml")
     space.fails(rf"{UPGRADE} --set 'topics.logs.retention\.ms=1d'", "restart", "topicsJob.confirm=true")
     with Workload({"bootstrap.servers": f"{space.host}:9092"}) as workload:
@@ -280,7 +282,8 @@ def pipeline(space: Namespace) -> None:
         databases.verify("a rolling upgrade of the brokers and the workers")
 
 
-SCENARIOS = {it.__name__: it for it in (pipeline, secured, services, renewal, previous, obstacles, full_disks, full_disks_with_registry)}
+# Those with the most restarts start first.
+SCENARIOS = {it.__name__: it for it in (services, previous, pipeline, obstacles, full_disks, full_disks_with_registry, renewal, secured)}
 
 
 def play(name: str) -> bool:

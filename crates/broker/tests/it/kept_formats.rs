@@ -9,7 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_broker::server;
+use milena_config::settings::Settings;
+use milena_engine::group::records::Record as GroupRecord;
+use milena_engine::metadata::MinIsr;
 use milena_engine::repairs::Repair;
+use milena_engine::types::PartitionIndex;
 use milena_os::clock::Clock;
 use milena_os::disk::sim::{Crash, Faults, SimDisk};
 use milena_os::disk::{Disk, OpenOptions};
@@ -176,6 +180,33 @@ async fn the_directory_of_0_11_0_opens_whole_and_its_subnet_gets_the_feature_lev
         assert_eq!(crate::undelete::committed_values(&mut client, topic).await, [b"a", b"b"], "{topic}");
     }
     assert_eq!(committed(&mut client, GROUP).await.into_values().map(|(offset, _)| offset).collect::<Vec<_>>(), [2, 0]);
+}
+
+#[tokio::test]
+async fn the_directory_of_0_12_0_has_its_grown_topic_the_activity_of_its_groups_and_the_origin_of_its_minimum_isr() {
+    let os = Os::in_memory();
+    write_all(&os.disk, &files(&Disk::Real.read(&folder().join("releases/0.12.0.tar.zst")).unwrap()));
+    let (server, mut client) = broker(&os, &[OPTIONS[0], OPTIONS[5]]).await;
+    let image = server.broker().node.image();
+    assert_eq!(image.gates_in_use().map(|gate| gate.title).collect::<Vec<_>>(), ["the default of min.insync.replicas"]);
+    // The stored value came from the node's file, which no longer has it.
+    assert_eq!(image.min_isr("orders", &Settings::default()), MinIsr::ByReplicas);
+    assert_eq!(fetch(&mut client, "orders", 0, 0).await.into_values().collect::<Vec<_>>(), ["a", "b", "c"]);
+    assert_eq!(fetch(&mut client, "orders", 1, 0).await.into_values().collect::<Vec<_>>(), ["d"]);
+
+    // Only `billing` has read the topic before it grew, so only that group starts the new partition at offset 0.
+    for (group, expected) in [(GROUP, vec![3, 0]), ("later", vec![1])] {
+        assert_eq!(committed(&mut client, group).await.into_values().map(|(offset, _)| offset).collect::<Vec<_>>(), expected, "{group}");
+    }
+    let mut fetched = client.call(&milena_testkit::requests::fetch("__consumer_offsets", 0, 1 << 20), 12).await.unwrap();
+    let mut last_commits = std::collections::BTreeMap::new();
+    for stored in batches::read(&fetched.responses.remove(0).partitions.remove(0).records).unwrap() {
+        let record = GroupRecord::decode(&stored.key.unwrap(), stored.value.as_deref()).unwrap();
+        if let Some(GroupRecord::Offset { group, partition: PartitionIndex(0), value: Some(commit), .. }) = record {
+            last_commits.insert(group.to_string(), (commit.is_lasting, commit.settled_partitions));
+        }
+    }
+    assert_eq!((last_commits[GROUP], last_commits["later"]), ((true, 0), (false, 2)));
 }
 
 /// `KEEP_HELD=NAME` writes this build's directory to `golden/formats/held`.

@@ -168,13 +168,17 @@ impl<'a> Run<'a> {
     /// Returns the outcomes in the order of `parts`.
     fn all_lanes(&self, parts: &[Part<'_>]) -> Result<Vec<Outcome>> {
         let record = Record::read(self.root)?;
-        let shared = Mutex::new(longest_first(&record, parts, ReleaseLane::Shared));
+        // A compiler at the lowest priority can hold Cargo's lock for an hour, so the parts that need that lock precede the compilers.
+        let (with_cargo, shared) =
+            longest_first(&record, parts, ReleaseLane::Shared).into_iter().partition(|it| it.command.contains("$xtask"));
+        let (with_cargo, shared) = (Mutex::new(with_cargo), Mutex::new(shared));
         let background = Mutex::new(longest_first(&record, parts, ReleaseLane::Background));
         let alone = Mutex::new(longest_first(&record, parts, ReleaseLane::Alone));
         // The output of a single part is printed as it appears.
         let shared_lane = if parts.len() == 1 { Lane::Foreground } else { Lane::Second };
         let mut outcomes: Vec<Outcome> = std::thread::scope(|scope| {
-            let mut workers = vec![scope.spawn(|| self.drain(&background, Lane::Background))];
+            let compile = || self.drain(&with_cargo, shared_lane).into_iter().chain(self.drain(&background, Lane::Background)).collect();
+            let mut workers = vec![scope.spawn(compile)];
             workers.extend((0..WORKERS).map(|_| scope.spawn(|| self.drain(&shared, shared_lane))));
             workers.into_iter().flat_map(|worker| worker.join().expect("running a check does not panic")).collect()
         });

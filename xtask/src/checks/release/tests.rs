@@ -229,6 +229,17 @@ fn three_parts_and_a_compiler_run_at_once_and_end_before_the_parts_that_run_alon
 }
 
 #[test]
+fn a_part_that_needs_cargo_ends_before_the_compilers_start() {
+    let repository = Repository::new("cargo");
+    let checks = r#"release = [
+        { name = "self-test-compiler", lane = "background", run = "echo compiler >>ran" },
+        { name = "self-test-cargo", run = "$xtask || sleep 0.3; echo cargo >>ran" }]"#;
+    repository.change(table::FILE, &format!("{}{checks}", TABLE.split("release = ").next().unwrap()));
+    assert!(repository.run(Binary::Plain));
+    assert_eq!(repository.ran(), ["cargo", "compiler"]);
+}
+
+#[test]
 fn the_longest_part_starts_first_after_those_without_a_complete_run() {
     let table = table::tests::table(r#"release = [{ name = "a", parts = { short = "", long = "", new = "", failed = "" } }]"#).unwrap();
     let mut record = Record::default();

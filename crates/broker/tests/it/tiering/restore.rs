@@ -431,6 +431,28 @@ fn a_kept_directory_and_its_store_are_read_and_restored() {
 }
 
 #[test]
+fn the_store_of_0_12_0_is_restored_with_the_arrival_of_its_late_records() {
+    simulate(41, async {
+        let kept = files(&Disk::Real.read(&folder().join("tier/0.12.0-store.tar.zst")).unwrap());
+        let name = |path: &Path| path.strip_prefix("/data").unwrap().to_str().unwrap().to_owned();
+        let mut cluster = builder().combined(1).format();
+        cluster.network().store().with_objects(|all| *all = kept.into_iter().map(|(path, bytes)| (name(&path), bytes.into())).collect());
+        let newest =
+            contents(&cluster).values().filter_map(|object| Manifest::parse(0, object)).max_by_key(|it| it.segments().len()).unwrap();
+        assert!(!newest.segments().is_empty());
+        for segment in newest.segments() {
+            assert!(segment.is_late && segment.since > segment.largest.unwrap().timestamp, "{segment:?}");
+        }
+        cluster.restart(1).await;
+        assert_eq!(restore_with(&cluster, |_| {}).await, "");
+        // By their timestamps alone, the records have exceeded the topic's retention.
+        sleep(&cluster, 5).await;
+        assert_serves(&cluster, 0..20).await;
+        assert_eq!(verify(&cluster, Depth::All).await, "");
+    });
+}
+
+#[test]
 fn a_restore_without_intact_reports_is_unchecked() {
     for is_removed in [false, true] {
         simulate(19, async move {

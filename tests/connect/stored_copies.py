@@ -1,18 +1,23 @@
 """A `milena copy` that a release has started continues without a new snapshot, also in the middle of a repair.
 
 A sample has a stopped broker, the Iceberg tables, and MariaDB's binary log with the statements that rebuild both databases. Before a
-format changes, run `stored_copy_record` with the last release as `--milena`. A replication slot cannot be stored, so
-`postgres_upgraded_copy` runs the release that the variable RELEASE_BINARY names.
+format changes, run `stored_copy_record` and `stored_backlog_record` with the last release as `--milena`. A replication slot cannot be
+stored, so `postgres_upgraded_copy` runs the release that the variable RELEASE_BINARY names.
 """
 import dataclasses
+import itertools
+import json
 import os
 import shutil
 import subprocess
 import tarfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from copy_command import Copy, allow_snapshots
 from copy_repairs import STAGES
+from copy_status import hold
 from databases import USER, Database, MariaDb, Postgres
 from rig import broker
 from rig.servers import Site, stop, until
@@ -20,7 +25,15 @@ from stored_state import BROKER, SAMPLES, WAREHOUSE
 from table_readers import Reader
 
 REPAIRED_ROWS = 1500
+BUSY_ROWS = 1000
+BUSY_TOPIC = "sql.source.orders"
 TABLES = {"orders": "id, item", "notes": "line, note", "repaired": "id", "größe": "id"}
+
+
+def start_broker(site: Site) -> tuple[subprocess.Popen[bytes], str]:
+    bootstrap = f"127.0.0.1:{broker.free_port()}"
+    options = BROKER | {"listeners": f"PLAINTEXT://{bootstrap}", "transaction.state.log.num.partitions": 1}
+    return site.start(site.command("milena", "server", site.properties("server", options))), bootstrap
 
 
 class Copies:
@@ -29,9 +42,7 @@ class Copies:
     def __init__(self, site: Site, database: Database, *flags: str) -> None:
         self.site = site
         self.database = database
-        bootstrap = f"127.0.0.1:{broker.free_port()}"
-        options = BROKER | {"listeners": f"PLAINTEXT://{bootstrap}", "transaction.state.log.num.partitions": 1}
-        self.server = site.start(site.command("milena", "server", site.properties("server", options)))
+        self.server, bootstrap = start_broker(site)
         self.sql = Copy(site, bootstrap, database, database, "sql", *flags)
         self.lake = Copy(site, bootstrap, database, Path(WAREHOUSE), "lake", *flags)
         for copy in (self.sql, self.lake):
@@ -103,22 +114,21 @@ def dump(database: MariaDb, name: str) -> str:
     return ";\n".join(statements) + ";\n"
 
 
-def stored_copy_record(site: Site) -> None:
-    database = MariaDb(site)
-    start_and_interrupt(site, database)
+def keep_sample(site: Site, database: MariaDb, kind: str) -> None:
     (site.directory / "databases.sql").write_text(dump(database, "source") + dump(database, "target"))
     database.shut_down(60)
     release = subprocess.check_output([site.milena, "--version"], text=True).split()[1]
-    with tarfile.open(SAMPLES / f"copy-{release}.tar.xz", "w:xz") as archive:
+    with tarfile.open(SAMPLES / f"{kind}-{release}.tar.xz", "w:xz") as archive:
         for name in ("data", "lake", "databases.sql"):
-            archive.add(site.directory / name, name)
+            if (site.directory / name).exists():
+                archive.add(site.directory / name, name)
         for log in database.directory.glob("data/binlog.*"):
             archive.add(log, f"binlog/{log.name}")
 
 
-def stored_copies(site: Site) -> None:
-    """A `milena copy` that a release has stored continues without a new snapshot; `stored_copy_record` adds a sample."""
-    samples = sorted(SAMPLES.glob("copy-*.tar.xz"))
+def open_samples(site: Site, kind: str) -> Iterator[tuple[Site, MariaDb]]:
+    """Yields the directory of each sample, and its running database."""
+    samples = sorted(SAMPLES.glob(f"{kind}-*.tar.xz"))
     assert samples
     for file in samples:
         own = dataclasses.replace(site, directory=site.directory / file.name.removesuffix(".tar.xz"))
@@ -132,7 +142,67 @@ def stored_copies(site: Site) -> None:
             log.unlink()
         shutil.copytree(own.directory / "binlog", database.directory / "data", dirs_exist_ok=True)
         database.start()
+        yield own, database
+        database.shut_down(60)
+
+
+def stored_copy_record(site: Site) -> None:
+    database = MariaDb(site)
+    start_and_interrupt(site, database)
+    keep_sample(site, database, "copy")
+
+
+def stored_copies(site: Site) -> None:
+    """A `milena copy` that a release has stored continues without a new snapshot; `stored_copy_record` adds a sample."""
+    for own, database in open_samples(site, "copy"):
         continue_copies(own, database)
+
+
+def last_value(site: Site, bootstrap: str) -> dict[str, Any]:
+    return dict(json.loads(site.values(bootstrap, BUSY_TOPIC)[-1]))
+
+
+def stored_backlog_record(site: Site) -> None:
+    """Kills a busy copy whose target lacks the last records, which have only the ID of their schema."""
+    database = MariaDb(site)
+    database.sql("CREATE TABLE orders (id int PRIMARY KEY, total decimal(10, 2)); INSERT INTO orders VALUES (0, 1.50)")
+    server, bootstrap = start_broker(site)
+    copy = Copy(site, bootstrap, database, database, "sql")
+    copy.start()
+    copy.wait_until_current()
+    batches = itertools.count()
+
+    def insert() -> dict[str, Any]:
+        first = 1 + next(batches) * BUSY_ROWS
+        database.sql("INSERT INTO orders VALUES " + ", ".join(f"({key}, {key / 100})" for key in range(first, first + BUSY_ROWS)))
+        until("the rows", lambda: last_value(site, bootstrap)["payload"]["after"]["id"] == first + BUSY_ROWS - 1)
+        return last_value(site, bootstrap)
+
+    until("a record without its schema", lambda: "schemaId" in insert())
+    copy.wait_until_current()
+    session = hold(site, database, "target", "LOCK TABLES orders READ")
+    insert()
+    copy.process.kill()
+    copy.process.wait()
+    session.communicate("UNLOCK TABLES;")
+    stop(server)
+    keep_sample(site, database, "backlog")
+
+
+def stored_backlogs(site: Site) -> None:
+    """The records of a busy copy that a release has stored reach the target; `stored_backlog_record` adds a sample."""
+    rows = "SELECT id, total FROM orders ORDER BY id"
+    for own, database in open_samples(site, "backlog"):
+        server, bootstrap = start_broker(own)
+        assert "schemaId" in last_value(own, bootstrap)
+        assert len(database.sql(rows, "target")) == len(database.sql(rows)) - BUSY_ROWS
+        copy = Copy(own, bootstrap, database, database, "sql")
+        copy.start()
+        copy.wait_until_current()
+        assert database.sql(rows, "target") == database.sql(rows)
+        assert not copy.snapshots(), copy.snapshots()
+        stop(copy.process)
+        stop(server)
 
 
 def postgres_upgraded_copy(site: Site) -> None:
@@ -142,4 +212,6 @@ def postgres_upgraded_copy(site: Site) -> None:
     continue_copies(site, database)
 
 
-CHECKS = {check.__name__: check for check in (stored_copy_record, stored_copies, postgres_upgraded_copy)}
+CHECKS = {
+    check.__name__: check for check in (stored_copy_record, stored_copies, stored_backlog_record, stored_backlogs, postgres_upgraded_copy)
+}

@@ -40,7 +40,7 @@ pub struct Broker {
     pub fetch_sessions: Mutex<FetchSessions>,
     pub telemetry: Telemetry,
     pub(crate) refused_batches: RefusedBatches,
-    pub(crate) schema_validator: super::produce::InstalledValidator,
+    pub(crate) schema_validator: super::schema_validation::InstalledValidator,
     pub(crate) access: Access,
     pub(crate) audit: crate::audit::Audit,
     pub(crate) change_log: super::audit::ChangeLog,

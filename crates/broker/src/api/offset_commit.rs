@@ -22,29 +22,23 @@
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{self, Poll, Waker};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use milena_engine::group::{CommitOffsets, CommitPartition, GroupId, InstanceId, MemberId, Reply, Request, TopicName};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, Waiter};
-use milena_protocol::api::{self as wire, ApiKey};
+use milena_protocol::ErrorCode;
 use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use milena_protocol::messages::offset_commit_response::{OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic};
-use milena_protocol::{DecodeError, EncodeError, ErrorCode};
 
 use super::access::{Operation, Resource};
 use super::audit::moves::PendingMove;
 use super::fenced::StaticMember;
-use super::limits;
-use crate::api::context::{Context, RequestInfo};
-use crate::api::reply::{Output, ReplyHead};
+use crate::api::context::Context;
 use crate::audit::sampler::{Happening, Sample};
 use crate::coordinator::Decided;
 use crate::runtime::refusal::Refusal;
-
-/// A larger request is handled alone, which bounds the memory of the commits that a connection has in flight.
-pub(crate) const PIPELINED_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves a request that is not pipelined.
 pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -53,44 +47,9 @@ pub(super) async fn handle(context: &Context<'_>, request: OffsetCommitRequest) 
     commit.into_response(context)
 }
 
-/// A pipelined request that waits in its connection's ring.
-#[derive(Debug)]
-pub(crate) struct PendingCommit {
-    pub(crate) reply: ReplyHead,
-    commit: Commit,
-    client_id: Box<[u8]>,
-    throttle_time_ms: i32,
-}
-
-/// Decides the request and appends its records, without waiting.
-pub(crate) fn begin(context: &Context<'_>, reply: ReplyHead, body: &[u8]) -> Result<Box<PendingCommit>, DecodeError> {
-    let request = OffsetCommitRequest::decode(&mut limits::cursor(context.node, body), reply.version)?;
-    let commit = Commit::decide(context, request);
-    Ok(Box::new(PendingCommit { reply, commit, client_id: context.client_id.into(), throttle_time_ms: context.throttle(0) }))
-}
-
-impl PendingCommit {
-    /// Whether the response can be made. If not, `waker` is woken when that changes.
-    pub(crate) fn is_ready(&mut self, waker: &Waker) -> bool {
-        self.commit.poll(&mut task::Context::from_waker(waker)).is_ready()
-    }
-
-    /// Writes the response, which must be ready. The client ID and the version of `connection` are ignored.
-    pub(crate) fn finish(self, connection: Context<'_>, output: &mut Output) -> Result<(), EncodeError> {
-        let ReplyHead { correlation_id, version, .. } = self.reply;
-        let request = RequestInfo { client_id: &self.client_id, version, ..connection.request };
-        let mut response = self.commit.into_response(&Context::new(request, connection.caller));
-        response.throttle_time_ms = self.throttle_time_ms;
-        let encoder = output.begin_frame(correlation_id, wire::response_header_version(ApiKey::OffsetCommit, version));
-        response.encode(encoder, version).inspect_err(|_| output.abandon_frame())?;
-        output.end_frame();
-        Ok(())
-    }
-}
-
 /// A request that is decided.
 #[derive(Debug)]
-struct Commit {
+pub(crate) struct Commit {
     /// Every partition as it will be answered. Those without an error so far were passed to the group, in the same order.
     topics: Vec<OffsetCommitResponseTopic>,
     /// See [`Asked::places`].
@@ -132,7 +91,7 @@ enum Outcome {
 }
 
 impl Commit {
-    fn decide(context: &Context<'_>, request: OffsetCommitRequest) -> Self {
+    pub(crate) fn decide(context: &Context<'_>, request: OffsetCommitRequest) -> Self {
         let image = context.node.image();
         let mut asked = Asked::default();
         let group_denial = context.authorize(Operation::Read, Resource::group(&request.group_id)).err().map(|refusal| refusal.error);
@@ -150,7 +109,7 @@ impl Commit {
         Self { topics, places: asked.places, outside_of, moved, member, outcome, follow_up }
     }
 
-    fn poll(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
+    pub(crate) fn poll(&mut self, task: &mut task::Context<'_>) -> Poll<()> {
         if let Outcome::Waiting(decided) = &mut self.outcome {
             let answer = task::ready!(Pin::new(decided).poll(task));
             self.outcome = Outcome::Known(answer.map_err(Refusal::from));
@@ -162,7 +121,7 @@ impl Commit {
         Poll::Ready(())
     }
 
-    fn into_response(self, context: &Context<'_>) -> OffsetCommitResponse {
+    pub(crate) fn into_response(self, context: &Context<'_>) -> OffsetCommitResponse {
         let Self { mut topics, places, outside_of, moved, member, outcome, follow_up: _ } = self;
         let results = match outcome {
             Outcome::Empty => Ok(Vec::new()),

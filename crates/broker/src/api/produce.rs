@@ -6,7 +6,7 @@
 //!   anything else: INVALID_REQUIRED_ACKS for every partition.
 //! - One whole batch of magic 2 a partition; bytes behind it that are less than a batch are dropped. What may be wrong with a
 //!   batch and how it is called: `refusal`.
-//! - A topic with schema validation refuses invalid records with INVALID_RECORD (`schemas`).
+//! - A topic with schema validation refuses invalid records with INVALID_RECORD (`schema_validation`).
 //! - A repeat of a batch that the log remembers (rule 17) is answered like the first time and not stored again.
 //! - A batch that directly follows one that was refused with a retriable error gets the same error (`order`).
 //! - The wait for acknowledgement ends with REQUEST_TIMED_OUT, and the data stays. It lasts `timeout_ms` if it is for other replicas,
@@ -29,7 +29,6 @@
 //! Source: semantics rules 6, 10-18, 76-80, 128, 141; observed 6-11.
 
 mod order;
-mod schemas;
 mod verify;
 
 use std::net::SocketAddr;
@@ -54,13 +53,12 @@ use milena_protocol::messages::produce_response::{
 use milena_protocol::{DecodeError, EncodeError, ErrorCode, Uuid};
 
 use self::order::Addressed;
-pub(crate) use self::schemas::Installed as InstalledValidator;
-pub use self::schemas::{SchemaRefusal, SchemaValidator};
 pub(crate) use self::verify::{Plan, Verified, Verifier};
 use super::access::{Caller, Operation, Resource};
 use super::leader_hint::LeaderHint;
 use super::limits;
 use super::refused_batches::RefusedBatches;
+use super::schema_validation::InstalledValidator;
 use super::spare::{KEEP_BYTES, Roomy, Spare};
 use crate::api::context::{Broker, Facts};
 use crate::api::reply::{Output, ReplyHead};

@@ -334,9 +334,11 @@ mod tests {
     use milena_os::disk::{File, OpenOptions};
     use milena_os::net::{ListenOptions, Net};
     use milena_protocol::wire::Splice;
+    use milena_testkit::broker::config;
 
     use super::*;
-    use crate::replica::partition::tests::with_orders;
+    use crate::maintenance::fixture::first_of;
+    use crate::server;
 
     /// With the file bytes in upper case.
     const REPLIES: &[u8] = b"headBCDEFmiddleHIJKtail";
@@ -356,7 +358,8 @@ mod tests {
     #[tokio::test]
     async fn an_assembled_reply_continues_wherever_the_socket_was_full() {
         let (os, net) = (Os::in_memory(), Net::memory(0));
-        let (server, _) = with_orders(&os, &[]).await;
+        let server = server::start(config(&[]), os.clone()).await.expect("starts");
+        first_of(&server.broker().replicas, "orders").await;
         let file = Arc::new(os.disk.open(Path::new("/records"), OpenOptions::REPLACE).unwrap());
         file.write_all_at(0, b"ABCDEFGHIJKL").unwrap();
         let listener = net.bind("127.0.0.1:0".parse().unwrap(), ListenOptions::default()).unwrap();

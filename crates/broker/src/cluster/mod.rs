@@ -41,6 +41,7 @@ pub use crate::cluster::node_context::NodeContext;
 use crate::cluster::producer_ids::ProducerIds;
 use crate::cluster::user_connections::UserConnections;
 use crate::controller::{Controller, ControllerError, Node, Running, StartError, stopped};
+use crate::runtime::Compiled;
 use crate::runtime::image::Published;
 use crate::runtime::security::Security;
 use crate::startup::barrier;
@@ -85,12 +86,17 @@ impl Cluster {
         Self::start_secured(os, config, home, security).await
     }
 
-    pub(crate) async fn start_secured(
-        os: &Os,
-        config: &Arc<BrokerConfig>,
-        home: &Home,
+    #[inline(never)]
+    pub(crate) fn start_secured<'a>(
+        os: &'a Os,
+        config: &'a Arc<BrokerConfig>,
+        home: &'a Home,
         security: Security,
-    ) -> Result<(Self, Running), StartError> {
+    ) -> Compiled<'a, Result<(Self, Running), StartError>> {
+        Box::pin(Self::join_quorum(os, config, home, security))
+    }
+
+    async fn join_quorum(os: &Os, config: &Arc<BrokerConfig>, home: &Home, security: Security) -> Result<(Self, Running), StartError> {
         let published = Arc::new(Published::default());
         let options = crate::controller::options_of(config);
         let (cluster_id, directory) = (home.cluster_id.clone(), home.metadata_directory.clone());

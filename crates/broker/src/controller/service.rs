@@ -16,6 +16,7 @@ use super::succession::supersedes;
 use super::types::{Ballot, LogId, Types, broker_id, end_of, term_of};
 use super::voters::VoterError;
 use super::{Controller, founding, relay, scrubbing};
+use crate::runtime::Compiled;
 use crate::runtime::peer::unwrap_for_relay;
 
 /// Observers that DescribeQuorum lists; further ones are served without being listed.
@@ -27,7 +28,12 @@ impl Controller {
     /// Handles the quorum request `frame` and appends the response body to `out`.
     ///
     /// Errors: the Raft instance has stopped or cannot read its log, or a relayed request has failed; the connection must be closed.
-    pub(crate) async fn serve_quorum_request(&self, frame: &[u8], out: &mut Encoder) -> io::Result<()> {
+    #[inline(never)]
+    pub(crate) fn serve_quorum_request<'a>(&'a self, frame: &'a [u8], out: &'a mut Encoder) -> Compiled<'a, io::Result<()>> {
+        Box::pin(self.answer_quorum_request(frame, out))
+    }
+
+    async fn answer_quorum_request(&self, frame: &[u8], out: &mut Encoder) -> io::Result<()> {
         if let Some((timeout, inner)) = unwrap_for_relay(frame) {
             let response = Box::pin(relay::forward(&self.quorum, inner, timeout)).await.ok_or(io::ErrorKind::ConnectionReset)?;
             out.buf.extend_from_slice(&response);

@@ -1,7 +1,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use milena_config::properties::Properties;
 use milena_engine::group::{CommitOffsets, CommitPartition, Reply, Request, Stability};
 use milena_engine::log::transactions::Verification;
 use milena_engine::types::{LeaderEpoch, Offset, TopicId, Waiter};
@@ -12,22 +11,50 @@ use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 use super::*;
 use crate::cluster::NodeContext;
 use crate::cluster::forward::Patience;
+use crate::maintenance::fixture::{self, StorageNode};
 use crate::replica::partition::transactions::Origin;
 use crate::replica::partition::turn::Turns;
 use crate::replica::partition::{Acks, Incoming};
-use crate::server::{self, Server};
 
-/// A broker that coordinates.
+/// A node with a coordinator, and without listeners.
+struct Server {
+    storage: StorageNode,
+    broker: Arc<Broker>,
+}
+
+struct Broker {
+    node: Arc<NodeContext>,
+    replicas: Arc<Replicas>,
+    coordinator: Coordinator,
+}
+
+impl Server {
+    fn broker(&self) -> &Arc<Broker> {
+        &self.broker
+    }
+
+    async fn shutdown(self, deadline: Duration) {
+        self.broker.node.stopping.ask();
+        self.broker.coordinator.ended().await;
+        self.storage.shutdown(deadline).await;
+    }
+}
+
 async fn started(os: &Os) -> Server {
-    let mut properties: Properties = BrokerConfig::without_file();
-    properties.set("listeners", "PLAINTEXT://127.0.0.1:0");
-    properties.set("metrics.listener", "");
-    properties.set("offsets.topic.num.partitions", "3");
-    let server = server::start(BrokerConfig::load(&properties).expect("valid").config, os.clone()).await.expect("starts");
-    let cluster = &server.broker().node.cluster;
+    let storage = fixture::start(os, &[("offsets.topic.num.partitions", "3")]).await;
+    let node = Arc::clone(&storage.broker().node);
+    let replicas = Arc::clone(&storage.broker().replicas);
+    let broker = Arc::new(Broker { node, replicas, coordinator: Coordinator::default() });
+    let weak = Arc::downgrade(&broker);
+    let cluster = &broker.node.cluster;
+    cluster.published.subscribe(Box::new(move |image, delta| {
+        if let Some(broker) = weak.upgrade() {
+            broker.coordinator.follow(&broker.replicas, image, delta, false);
+        }
+    }));
     let topics = vec![cluster.topic_on_first_use(OFFSETS_TOPIC), cluster.topic_on_first_use("orders")];
     cluster.forward.create_topics(topics, false, Patience::Endless).await.expect("answered");
-    server
+    Server { storage, broker }
 }
 
 fn orders(node: &NodeContext) -> TopicId {
@@ -222,6 +249,12 @@ async fn a_transaction_whose_markers_are_written_during_an_isolation_completes()
 
     let server = started(&Os::in_memory()).await;
     let broker = server.broker();
+    let delivering = Arc::clone(broker);
+    tokio::spawn(async move {
+        for delivery in delivering.coordinator.next_deliveries().await {
+            delivering.coordinator.deliver(&delivering.replicas, delivery).await;
+        }
+    });
     let topics = vec![broker.node.cluster.topic_on_first_use(TRANSACTIONS_TOPIC)];
     broker.node.cluster.forward.create_topics(topics, false, Patience::Endless).await.expect("answered");
     let transact = |operation| broker.coordinator.transact(&broker.replicas, "t", operation);

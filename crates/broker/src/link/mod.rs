@@ -46,6 +46,7 @@ use self::driver::{Driver, Handle};
 use self::nodes::LocalNode;
 use self::observations::Observations;
 use crate::replica::Replicas;
+use crate::runtime::Compiled;
 
 /// This broker's part in all links.
 #[derive(Debug, Default)]
@@ -86,7 +87,12 @@ impl Links {
 }
 
 /// Starts and stops the copiers and drivers as the metadata changes. Dropping it stops them.
-pub(crate) async fn run(environment: Environment) {
+#[inline(never)]
+pub(crate) fn run(environment: Environment) -> Compiled<'static, ()> {
+    Box::pin(follow_links(environment))
+}
+
+async fn follow_links(environment: Environment) {
     let (node, links) = (&environment.replicas.node, &environment.links);
     let (mut tasks, mut copiers, mut drivers) = (JoinSet::new(), BTreeMap::new(), BTreeMap::new());
     loop {

@@ -1,11 +1,14 @@
 //! Background work on hosted partitions: opening and removing them, retention, compaction, the scrub, tiering and moves between log directories.
 
 pub mod cleaner;
+#[doc(hidden)]
+pub mod fixture;
 pub(crate) mod full_disk;
 pub(crate) mod held_segments;
 pub(crate) mod held_topics;
 pub mod hosting;
 pub mod mover;
+pub(crate) mod opening;
 pub mod retention;
 pub(crate) mod scrub;
 mod second_clock;

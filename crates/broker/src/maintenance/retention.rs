@@ -479,8 +479,8 @@ mod tests {
     use milena_engine::types::Waiter;
 
     use super::*;
+    use crate::maintenance::fixture::{append, with_orders};
     use crate::replica::partition::OutOfService;
-    use crate::replica::partition::tests::{append, with_orders};
     use crate::replica::partition::turn::Turns;
 
     #[tokio::test]

@@ -13,13 +13,19 @@ use super::connection::{Connection, Scope};
 use super::listener::{report_end, report_panic, report_refusal};
 use super::listener_limits::ListenerLimits;
 use crate::api::context::{Broker, Facts};
+use crate::runtime::Compiled;
 
 /// Each node of the cluster keeps a few connections to a controller.
 const MAX_CONNECTIONS: usize = 8192;
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until it is dropped, which closes its connections.
-pub(crate) async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener) {
+#[inline(never)]
+pub(crate) fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener) -> Compiled<'static, ()> {
+    Box::pin(accept_connections(broker, name, listener))
+}
+
+async fn accept_connections(broker: Arc<Broker>, name: Arc<str>, listener: Listener) {
     let (scope, mut connections) = (Scope::controller(&broker.node), JoinSet::new());
     let mut limits = ListenerLimits::new(&broker, &name);
     loop {

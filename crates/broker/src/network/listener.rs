@@ -24,6 +24,7 @@ use crate::audit::event::Actor;
 use crate::audit::sampler::{Happening, Sample};
 use crate::cluster::NodeContext;
 use crate::network::connection::{AuthenticationError, Connection, End};
+use crate::runtime::Compiled;
 
 /// How long who comes in first after a change waits for hosts to be looked up. Then the ones count that are known.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(1);
@@ -218,7 +219,12 @@ impl Drop for Entered {
 }
 
 /// Takes connections until the broker stops, then waits until every one has ended.
-pub async fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, census: Arc<Census>) {
+#[inline(never)]
+pub fn listen(broker: Arc<Broker>, name: Arc<str>, listener: Listener, census: Arc<Census>) -> Compiled<'static, ()> {
+    Box::pin(accept_connections(broker, name, listener, census))
+}
+
+async fn accept_connections(broker: Arc<Broker>, name: Arc<str>, listener: Listener, census: Arc<Census>) {
     let (mut connections, mut own_limits) = (JoinSet::new(), ListenerLimits::new(&broker, &name));
     loop {
         let accepted = tokio::select! {

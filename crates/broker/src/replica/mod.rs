@@ -5,6 +5,7 @@
 pub(crate) mod append_watchdog;
 pub(crate) mod changes;
 mod checkpoints;
+pub(crate) mod closing;
 pub mod cold_reads;
 pub(crate) mod damage;
 pub(crate) mod directory_failure;

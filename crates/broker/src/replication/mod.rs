@@ -41,7 +41,7 @@ use crate::maintenance::retention::move_log_starts;
 use crate::replica::Replicas;
 
 /// Starts the tasks, which end when the broker stops. `on_replaced` runs after truncation has replaced partitions in the table.
-pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_replaced: impl Fn() + Send + 'static) {
+pub(crate) fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>, on_replaced: Box<dyn Fn() + Send>) {
     let Maintenance { node, replicas, .. } = &**maintenance;
     let silences = Arc::new(Silences::default());
     tasks.spawn(until_stopped(Arc::clone(node), run_fetchers(Arc::clone(replicas), Arc::clone(&silences))));

@@ -24,6 +24,14 @@ pub(crate) mod transport;
 pub mod waiters;
 pub(crate) mod watch;
 
+use std::pin::Pin;
+
+/// A future whose code is compiled in the crate that returns it.
+///
+/// The body of an `async fn`, and every task that it spawns, is compiled again in each crate that awaits it, at that crate's optimization
+/// level. A plain function that erases the future's type prevents this; `Box::pin` inside the `async fn` does not.
+pub(crate) type Compiled<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// A task that appends or sends records yields after this many bytes. While a worker runs a task, no idle worker polls the sockets in its place, and
 /// tokio's own budget would let a flood keep the worker for tens of milliseconds.
 pub(crate) const YIELD_BYTES: usize = 512 << 10;

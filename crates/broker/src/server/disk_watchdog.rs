@@ -80,17 +80,20 @@ mod tests {
 
     use milena_engine::types::Waiter;
     use milena_os::Os;
+    use milena_testkit::broker::config;
 
     use super::*;
-    use crate::replica::partition::tests::{append, first_of, with_orders};
+    use crate::maintenance::fixture::{append, first_of};
     use crate::replica::partition::turn::Turns;
+    use crate::server;
 
     const LIMIT: Duration = Duration::from_secs(30);
 
     /// Every thread of the runtime may wait for the disk.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_disk_that_hangs_is_noticed_where_nothing_else_runs() {
-        let (server, _) = with_orders(&Os::in_memory(), &[("milena.disk.stall.timeout.ms", "1000")]).await;
+        let server = server::start(config(&[("milena.disk.stall.timeout.ms", "1000")]), Os::in_memory()).await.expect("starts");
+        first_of(&server.broker().replicas, "orders").await;
         let (_, calls) = server.broker().replicas.log_directories.all_calls().into_iter().next().expect("one");
         let (go_on, hangs) = std::sync::mpsc::channel::<()>();
         let hanging = tokio::spawn(async move {
@@ -106,7 +109,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn appends_that_follow_one_another_do_not_hang() {
-        let (server, partition) = with_orders(&Os::simulated(1), &[("milena.disk.stall.timeout.ms", "30000")]).await;
+        let server = server::start(config(&[("milena.disk.stall.timeout.ms", "30000")]), Os::simulated(1)).await.expect("starts");
+        let partition = first_of(&server.broker().replicas, "orders").await;
         let broker = server.broker();
         for _ in 0..5 {
             let _appending = broker.replicas.appends.begin(&partition.append_count);
@@ -124,7 +128,8 @@ mod tests {
     async fn who_hangs_with_a_turn_in_a_sound_directory_stops_the_broker() {
         for (other, stops) in [(Waiter(1), true), (Waiter(2), false)] {
             let options = [("log.dirs", "/a,/b"), ("milena.disk.stall.timeout.ms", "30000")];
-            let (server, orders) = with_orders(&Os::simulated(1), &options).await;
+            let server = server::start(config(&options), Os::simulated(1)).await.expect("starts");
+            let orders = first_of(&server.broker().replicas, "orders").await;
             let broker = server.broker();
             let payments = first_of(&broker.replicas, "payments").await;
             let (sound, bad) = if orders.lies_in(Path::new("/a")) { (orders, payments) } else { (payments, orders) };

@@ -19,15 +19,11 @@ pub mod scrape;
 mod share_queues;
 
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use milena_config::broker::JOURNAL_BYTES;
 use milena_config::broker::LOG_LEVEL;
-use milena_config::topic_config::Durability;
 use milena_config::{BrokerConfig, Listener as ListenerConfig};
-use milena_engine::journal::space;
 use milena_engine::replica::fetch_session::FetchSessions;
 use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener};
@@ -44,32 +40,23 @@ use crate::controller;
 use crate::coordinator::Coordinator;
 use crate::link::{self, nodes::LocalNode};
 use crate::maintenance::Maintenance;
-use crate::maintenance::cleaner::{self, Cleaner};
+use crate::maintenance::cleaner;
 use crate::maintenance::full_disk;
-use crate::maintenance::hosting::{self, Hosting};
-use crate::maintenance::mover::{self, Mover};
-use crate::maintenance::retention::{self, Housekeeping};
-use crate::maintenance::scrub::{self, Scrub};
+use crate::maintenance::hosting;
+use crate::maintenance::mover;
+use crate::maintenance::opening::OpenError;
+use crate::maintenance::retention;
+use crate::maintenance::scrub;
 use crate::network::listener::{Census, listen};
 use crate::observability::loggers::Loggers;
 use crate::observability::metrics_listener::{self, Exposed, Health, MetricsListenerError};
 use crate::replica::Replicas;
-use crate::replica::append_watchdog::Appends;
-use crate::replica::changes::LastListed;
-use crate::replica::cold_reads::ColdReads;
-use crate::replica::damage::Damage;
-use crate::replica::directory_failure::{self, FailureListeners};
-use crate::replica::events::Events;
-use crate::replica::log_dirs::LogDirectories;
-use crate::replica::partition::table::Table;
-use crate::replica::space::Space;
-use crate::replica::throttles::Throttles;
-use crate::replica::tier::Tier;
+use crate::replica::directory_failure;
 use crate::replication;
+use crate::runtime::Compiled;
 use crate::runtime::admission::Admission;
 use crate::runtime::security::Security;
 use crate::runtime::shutdown::Stop;
-use crate::runtime::waiters::Waiters;
 use crate::server::controller_listeners::ControllerListeners;
 use crate::server::membership::Membership;
 use crate::server::scrape::Scraper;
@@ -78,6 +65,7 @@ use crate::startup::lifecycle::{self, Claimed, Home, HomeError};
 pub use self::check::{check, check_with_warnings};
 #[doc(hidden)]
 pub use self::initial_topics::InitialTopic;
+pub use crate::replica::closing::Stopped;
 
 /// What a start waits for its resume points at most: a disk may hang.
 const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);
@@ -103,6 +91,8 @@ pub enum StartError {
     Metrics(#[from] MetricsListenerError),
     #[error("registering with the controller: {0}")]
     Register(#[from] RegisterError),
+    #[error(transparent)]
+    Storage(#[from] OpenError),
     #[error("{0}")]
     Failed(String),
 }
@@ -122,14 +112,6 @@ pub struct Server {
     controller_listeners: ControllerListeners,
 }
 
-/// How much a stop has closed. Who stops a broker for good tells if it was not all; a test that starts it again need not ask.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Stopped {
-    InOrder,
-    /// Why something is left, which the next start recovers.
-    Unclosed(String),
-}
-
 /// Starts a broker; returns when clients can connect. To be called inside a tokio runtime.
 pub async fn start(config: BrokerConfig, os: Os) -> Result<Server, StartError> {
     start_with_topics(config, os, Vec::new()).await
@@ -147,12 +129,6 @@ pub async fn start_with_topics(config: BrokerConfig, os: Os, topics: Vec<Initial
         result => result,
     }
 }
-
-/// A future whose code is compiled in this crate.
-///
-/// The body of an `async fn`, and every task that it spawns, is compiled again in each crate that awaits it, at that crate's optimization
-/// level. A plain function that erases the future's type prevents this; `Box::pin` inside the `async fn` does not.
-type Compiled<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 #[inline(never)]
 fn boxed_start(config: BrokerConfig, os: Os, topics: Vec<InitialTopic>) -> Compiled<'static, Result<Server, StartError>> {
@@ -220,15 +196,8 @@ async fn start_once(config: BrokerConfig, os: Os, topics: Vec<InitialTopic>) -> 
     })
 }
 
-fn open_partitions(broker: &Arc<Broker>) -> Result<(), StartError> {
-    hosting::tidy(&broker.replicas, &broker.node.image()).map_err(|error| StartError::Failed(error.to_string()))?;
-    let begun = broker.replicas.log_directories.journals().try_for_each(|journal| journal.belongs_to(&broker.replicas));
-    begun.map_err(|error| StartError::Failed(error.to_string()))?;
-    if broker.node.config.topic_defaults().durability == Durability::PowerSafe {
-        broker.replicas.log_directories.journals().for_each(|journal| journal.prepare());
-    }
-    host_partitions(broker);
-    broker.replicas.log_directories.journals().for_each(|journal| journal.forget_rest());
+fn open_partitions(broker: &Arc<Broker>) -> Result<(), OpenError> {
+    broker.maintenance.open_partitions(|| host_partitions(broker))?;
     let repairs = broker.replicas.log_directories.repairs();
     let repairs = Some(repairs.to_string()).filter(|repairs| !repairs.is_empty());
     tracing::info!(repairs, "partitions_opened");
@@ -245,7 +214,11 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
         tasks.spawn(listen(Arc::clone(broker), Arc::from(listener.name), socket, Arc::clone(census)));
     }
     let coordinating = Arc::clone(broker);
-    replication::start(&broker.maintenance, &mut tasks, move || coordinating.coordinator.follow_partitions(&coordinating.replicas));
+    replication::start(
+        &broker.maintenance,
+        &mut tasks,
+        Box::new(move || coordinating.coordinator.follow_partitions(&coordinating.replicas)),
+    );
     tasks.spawn(marker_delivery::run(Arc::clone(broker)));
     tasks.spawn(until_stopped(&broker.node, link::run(link_environment(broker))));
     tasks.spawn(share_queues::run(Arc::clone(broker)));
@@ -379,7 +352,6 @@ impl Server {
         node.stopping.ask();
         // The first reason stands.
         let why = node.stopping.word().and_then(|stop| if let Stop::Failed(why) = stop { Some(why) } else { None });
-        let failed = why.is_some();
         self.exposed.set_health(why.map_or(Health::Stopping, Health::Failed));
         let mut listeners = self.listeners.into_inner().unwrap_or_else(PoisonError::into_inner);
         let all_ended = async { while listeners.join_next().await.is_some() {} };
@@ -388,29 +360,10 @@ impl Server {
         }
         drop(self.metrics);
         coordinator.ended().await;
-        replicas.log_directories.syncs_settled().await;
-        // It may be writing the same files of a partition as who closes that.
-        replicas.background.settled().await;
-        let is_broker = node.config.roles().broker;
+        replicas.settled().await;
         let left = until - node.monotonic();
-        let closed = if is_broker { replicas.close_partitions() } else { Ok(()) };
         let mut home = self.home;
-        let mut stopped = Stopped::InOrder;
-        match closed.and_then(|()| if failed || !is_broker { Ok(()) } else { replicas.log_directories.remove_journals() }) {
-            Ok(()) if !failed => {
-                home.log_directories.retain(|directory| replicas.log_directories.is_in_order(&directory.path));
-                let noted = node.cluster.broker_epoch().map(|epoch| home.write_clean_stop(&node.os, epoch));
-                if let Some(Err(error)) = noted {
-                    tracing::error!(%error, "clean_stop_not_noted");
-                    stopped = Stopped::Unclosed(error.to_string());
-                }
-            }
-            Ok(()) => {}
-            Err(error) => {
-                tracing::error!(%error, "partitions_not_closed");
-                stopped = Stopped::Unclosed(error.to_string());
-            }
-        }
+        let stopped = replicas.close(&mut home);
         // Here, because a runtime that ends cuts its tasks off in any order.
         let controller_ended = async {
             node.cluster.end_controller().await;
@@ -452,51 +405,9 @@ async fn bind(os: &Os, config: &BrokerConfig, listener: &ListenerConfig) -> Resu
 
 fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) -> Result<Broker, StartError> {
     let memory = request_memory::bytes(&config, os.memory_limit());
-    let directories = home.log_directories.iter().map(|directory| (directory.path.clone(), directory.clean));
-    let failed = |error: std::io::Error| StartError::Failed(error.to_string());
-    let mut log_directories = LogDirectories::load(os.disk.clone(), directories).map_err(failed)?;
-    let ids = home.log_directories.iter().map(|directory| directory.id.0);
-    let journal_limit = |directory: &std::path::Path| {
-        let disk_bytes = os.disk.capacity_bytes(directory).ok().filter(|bytes| *bytes > 0 && !config.settings.is_given(JOURNAL_BYTES));
-        disk_bytes.map_or(config.log.journal_bytes, |bytes| space::default_limit(config.log.journal_bytes, bytes))
-    };
-    log_directories.open_journals_with(&os, ids, journal_limit).map_err(failed)?;
-    home.offline.iter().for_each(|(path, why)| log_directories.add_offline(path.clone(), why.to_string()));
-    log_directories.cordon(&config.cordoned_log_dirs);
-    let cold_reads =
-        ColdReads::start(&os, &log_directories).map_err(|error| StartError::Failed(format!("a thread for cold reads: {error}")))?;
-    let housekeeping = Housekeeping::start(&os).map_err(|error| StartError::Failed(format!("the housekeeping thread: {error}")))?;
-    let cleaner = Cleaner::default();
     let node = Arc::new(NodeContext::new(Arc::clone(&config), os, cluster, Admission::new(memory)));
-    let tier = Tier::open(&node).map_err(|error| StartError::Failed(format!("the object store of tiered storage: {error}")))?;
-    let replicas = Arc::new(Replicas {
-        tier,
-        node: Arc::clone(&node),
-        partitions: Table::default(),
-        space: Space::new(log_directories.paths()),
-        held: crate::replica::held::Held::default(),
-        damage: Damage::default(),
-        log_directories,
-        cold_reads,
-        appends: Appends::default(),
-        background: Arc::clone(&housekeeping.background),
-        written: [Arc::clone(&housekeeping.written), Arc::clone(&cleaner.written)],
-        failure_listeners: FailureListeners::default(),
-        replication: Events::default(),
-        throttles: Throttles::default(),
-        last_listed: LastListed::default(),
-        selects_replicas: config.replication().rack_aware_selector,
-        waiters: Arc::new(Waiters::default()),
-    });
-    let maintenance = Arc::new(Maintenance {
-        node: Arc::clone(&node),
-        replicas: Arc::clone(&replicas),
-        housekeeping,
-        cleaner,
-        mover: Mover::default(),
-        hosting: Hosting::default(),
-        scrub: Scrub::default(),
-    });
+    let maintenance = Arc::new(Maintenance::open(&node, home)?);
+    let replicas = Arc::clone(&maintenance.replicas);
     Ok(Broker {
         clients: Default::default(),
         client_table: crate::observability::client_table::ClientTable::new(node.monotonic()),
@@ -508,7 +419,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),
-        schema_validator: crate::api::produce::InstalledValidator::default(),
+        schema_validator: crate::api::schema_validation::InstalledValidator::default(),
         access: Access::new(&config),
         audit: Default::default(),
         change_log: Default::default(),

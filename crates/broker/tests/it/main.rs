@@ -23,6 +23,7 @@ mod cordoned;
 mod describing;
 mod directory_failure;
 mod door;
+mod error_reference;
 mod extensions;
 mod fenced_clients;
 mod fetching;
@@ -64,6 +65,7 @@ mod tiering;
 mod topics;
 mod transactions;
 mod undelete;
+mod unwritten_batches;
 
 /// Waits in the runtime's time, which may be virtual.
 async fn pause(duration: std::time::Duration) {

@@ -1,7 +1,7 @@
 //! Starts the schema registry, alone or inside a broker's process.
 
 use anyhow::{Context, bail};
-use milena_broker::api::produce::{SchemaRefusal, SchemaValidator};
+use milena_broker::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use milena_broker::server::Server;
 use milena_config::BrokerConfig;
 use milena_config::properties::Properties;

@@ -1,6 +1,6 @@
 //! Schema validation in the broker.
 
-use milena_broker::api::produce::{SchemaRefusal, SchemaValidator};
+use milena_broker::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use milena_client::{ErrorCode, ProducerRecord};
 use milena_config::registry::SchemaValidation;
 use milena_protocol::batch::RecordIter;

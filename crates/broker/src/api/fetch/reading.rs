@@ -262,8 +262,8 @@ mod tests {
     use milena_os::Os;
 
     use super::*;
+    use crate::maintenance::fixture::{append, with_orders};
     use crate::replica::cold_reads::Searching;
-    use crate::replica::partition::tests::{append, with_orders};
     use crate::replica::partition::turn::Turns;
 
     /// What is read from the disk wakes the request by itself. To look again before that would be to look again and again.

@@ -11,8 +11,8 @@ use milena_os::thread::spawn_named;
 use super::*;
 use crate::cluster::forward::Patience;
 use crate::maintenance::Maintenance;
+use crate::maintenance::fixture::{append, first, start, with_orders};
 use crate::replica::partition::OutOfService;
-use crate::replica::partition::tests::{append, first, start, with_orders};
 use crate::replica::partition::turn::Turns;
 
 /// A move to which little is missing.

@@ -43,7 +43,7 @@ use crate::api::access::{Operation, Resource};
 use crate::api::context::{Broker, Caller, Context, Facts, ListenerKind, Principal, RequestInfo};
 use crate::api::produce::NoReply;
 use crate::api::reply::{Output, ReplyHead};
-use crate::api::{self, fetch, offset_commit, produce};
+use crate::api::{self, fetch, pipelined_commit, produce};
 use crate::cluster::NodeContext;
 use crate::cluster::user_connections::UserWatch;
 use crate::controller::is_quorum_request;
@@ -113,7 +113,7 @@ impl End {
 pub(crate) enum Pending {
     Produce(Box<produce::PendingProduce>),
     Fetch(Box<fetch::PendingFetch>),
-    Commit(Box<offset_commit::PendingCommit>),
+    Commit(Box<pipelined_commit::PendingCommit>),
 }
 
 impl Pending {
@@ -405,11 +405,11 @@ impl Connection {
                 self.produced = true;
                 self.produce_requests = self.produce_requests.filter(|_| !pending.is_misdescribed()).map(|begun| begun + 1);
                 self.push_produce(pending, range)?;
-            } else if key == ApiKey::OffsetCommit && follows_own_kind && frame.len() <= offset_commit::PIPELINED_BYTES_MAX {
+            } else if key == ApiKey::OffsetCommit && follows_own_kind && frame.len() <= pipelined_commit::PIPELINED_BYTES_MAX {
                 self.caller.begin_request(&self.broker, head.client_id);
                 self.caller.count_request(&self.broker, &self.facts, now.monotonic, key, head.client_id);
                 let request = RequestInfo { broker: &self.broker, facts: &self.facts, client_id: head.client_id, version };
-                let pending = offset_commit::begin(&Context::new(request, &self.caller), reply, &frame[body..]);
+                let pending = pipelined_commit::begin(&Context::new(request, &self.caller), reply, &frame[body..]);
                 self.ring.push_back(Pending::Commit(pending.map_err(|error| End::Decode { key, version, error })?));
                 self.node.metrics.requests.count(key, version);
             } else if !self.ring.is_empty() {

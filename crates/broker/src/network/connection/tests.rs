@@ -3,17 +3,20 @@ use milena_os::Os;
 use milena_os::net::Net;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::produce_request::ProduceRequest;
+use milena_testkit::broker::config;
 use milena_testkit::{Client, batches, requests};
 
 use super::*;
-use crate::replica::partition::tests::{append, with_orders};
+use crate::maintenance::fixture::{append, first_of};
+use crate::server;
 
 /// The records that it has sent are answered yet, behind what it did not take in time. That goes on where it was cut, or the client would take its
 /// second beginning for records.
 #[tokio::test(start_paused = true)]
 async fn a_reply_that_a_stop_cuts_goes_on_where_it_was() {
     let os = Os { net: Net::memory(0), ..Os::simulated(5) };
-    let (server, partition) = with_orders(&os, &[]).await;
+    let server = server::start(config(&[]), os.clone()).await.expect("starts");
+    let partition = first_of(&server.broker().replicas, "orders").await;
     let broker = Arc::clone(server.broker());
     let mut client = Client::connect(&os.net, server.addresses()[0]).await.expect("connects");
     let value: Vec<u8> = (0..300_000_u32).map(|n| n.to_le_bytes()[0] ^ n.to_le_bytes()[1]).collect();

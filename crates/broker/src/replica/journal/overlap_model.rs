@@ -30,8 +30,7 @@ fn history(random: &impl Fn(usize) -> usize) -> History {
     let (mut history, mut overlap) = (History::default(), Overlap::default());
     for sequence in 1..=3 + random(14) {
         let now = Monotonic(Duration::from_secs(sequence as u64));
-        let records = milena_testkit::batches::of_values(0, &[&vec![1; [100, 100, 9000, 100_000][random(4)]]]);
-        let milena_protocol::Records::Bytes(batch) = records else { unreachable!() };
+        let batch = crate::maintenance::fixture::batch_of(Default::default(), 0, &vec![1; [100, 100, 9000, 100_000][random(4)]]);
         let mut bytes = [&[0; frame::HEAD][..], &frame::entry_head(key(sequence), batch.len().try_into().unwrap()), &batch].concat();
         let length = (bytes.len() + 1).next_multiple_of(ALIGN);
         // The journal's thread writes the first frame of a file alone.

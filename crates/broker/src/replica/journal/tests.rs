@@ -14,9 +14,9 @@ use milena_os::disk::sim::{Crash, Faults, SimDisk};
 
 use super::staging::entry_of;
 use super::*;
+use crate::maintenance::fixture::{append, first, start, with_orders};
 use crate::replica::partition::committed::Uncommitted;
 use crate::replica::partition::read::Ask;
-use crate::replica::partition::tests::{append, first, start, with_orders};
 use crate::replica::partition::turn::Turns;
 
 const BATCHES: usize = 40;

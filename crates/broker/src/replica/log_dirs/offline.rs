@@ -284,7 +284,7 @@ mod tests {
         let (topic, index, registered) = (TopicId([7; 16]), PartitionIndex(0), DirectoryId([2; 16]));
         let os = Os::in_memory();
         let (paths, mut directories) = two(&os.disk);
-        let batch = milena_testkit::batches::of_values(0, &[b"old"]).bytes().expect("a batch").to_vec();
+        let batch = crate::maintenance::fixture::batch_of(Default::default(), 0, b"old");
         let length = u32::try_from(batch.len()).expect("short");
         let mut journal = [&[0; frame::HEAD][..], &frame::entry_head(Key { topic, partition: index }, length), &batch].concat();
         frame::seal(&mut journal, 1, registered.0, 1).expect("short");
@@ -311,7 +311,7 @@ mod tests {
             let file = disk.open(Path::new(&path), OpenOptions::REPLACE).expect("a sound disk");
             for nth in 0..2 {
                 let offset: u64 = number * 2 + nth;
-                let mut batch = milena_testkit::batches::of_values(0, &[b"x"]).bytes().expect("a batch").to_vec();
+                let mut batch = crate::maintenance::fixture::batch_of(Default::default(), 0, b"x");
                 batch[..8].copy_from_slice(&offset.to_be_bytes());
                 let length = u32::try_from(batch.len()).expect("short");
                 let entry = |topic| [&frame::entry_head(Key { topic, partition: PartitionIndex(0) }, length), &batch[..]].concat();

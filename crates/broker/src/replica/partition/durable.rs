@@ -134,7 +134,7 @@ mod tests {
     use milena_os::disk::sim::Crash;
 
     use super::*;
-    use crate::replica::partition::tests::{append, first, start, with_orders};
+    use crate::maintenance::fixture::{append, first, start, with_orders};
     use crate::replica::partition::turn::Turns;
 
     const LARGE: usize = 200_000;

@@ -35,7 +35,7 @@ pub(crate) mod role;
 pub(crate) mod syncing;
 pub mod table;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 pub(crate) mod tiered;
 pub mod time;
 pub(crate) mod transactions;

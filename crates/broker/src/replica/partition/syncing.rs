@@ -173,8 +173,8 @@ mod tests {
 
     use super::*;
     use crate::cluster::forward::Patience;
+    use crate::maintenance::fixture::{append, append_with, with_orders};
     use crate::replica::partition::OutOfService;
-    use crate::replica::partition::tests::{append, append_with, with_orders};
     use crate::replica::partition::turn::Turns;
 
     /// Two sync the same file, and the kernel tells one of them that the disk has failed.

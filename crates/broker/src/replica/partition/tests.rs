@@ -2,78 +2,13 @@
 
 use std::time::Duration;
 
-use milena_config::BrokerConfig;
-use milena_config::properties::Properties;
 use milena_engine::log::FileKind;
-use milena_engine::log::transactions::Verification;
 use milena_os::Os;
-use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, Codec};
 
 use super::*;
-use crate::cluster::NodeContext;
-use crate::cluster::forward::Patience;
-use crate::replica::Replicas;
-use crate::replica::partition::transactions::Origin;
+use crate::maintenance::fixture::{append, first_of, start, with_orders};
+use crate::replica::closing::Stopped;
 use crate::runtime::waiters::Signal;
-use crate::server::{self, Server};
-
-pub(crate) async fn start(os: &Os, options: &[(&str, &str)]) -> Server {
-    let mut properties: Properties = BrokerConfig::without_file();
-    properties.set("listeners", "PLAINTEXT://127.0.0.1:0");
-    properties.set("metrics.listener", "");
-    for (name, value) in options {
-        properties.set(*name, *value);
-    }
-    server::start(BrokerConfig::load(&properties).expect("valid").config, os.clone()).await.expect("starts")
-}
-
-/// Makes a topic unless it is there, and returns its first partition.
-pub(crate) async fn first_of(replicas: &Replicas, topic: &str) -> Arc<Partition> {
-    let made = replicas.node.cluster.topic_on_first_use(topic);
-    replicas.node.cluster.forward.create_topics(vec![made], false, Patience::Endless).await.expect("answered");
-    first(replicas, topic)
-}
-
-pub(crate) fn first(replicas: &Replicas, topic: &str) -> Arc<Partition> {
-    let partition = replicas.partitions.hosted().by_name(topic).and_then(|topic| topic.partition(PartitionIndex(0))).map(Arc::clone);
-    partition.expect("it is there")
-}
-
-/// A broker with the topic `orders` of one partition.
-pub(crate) async fn with_orders(os: &Os, options: &[(&str, &str)]) -> (Server, Arc<Partition>) {
-    let server = start(os, options).await;
-    let partition = first_of(&server.broker().replicas, "orders").await;
-    (server, partition)
-}
-
-/// Appends one record of `length` bytes for `by`: staged in `turns`, or queued at who has the turn.
-pub(crate) fn append(node: &NodeContext, partition: &Arc<Partition>, by: Waiter, length: usize, turns: &mut Turns) -> Appended {
-    append_with(node, partition, by, length, BatchOptions::default(), turns)
-}
-
-/// As [`append`], in a batch with these options.
-pub(crate) fn append_with(
-    node: &NodeContext,
-    partition: &Arc<Partition>,
-    by: Waiter,
-    length: usize,
-    options: BatchOptions,
-    turns: &mut Turns,
-) -> Appended {
-    let mut builder = BatchBuilder::new(options);
-    builder.append(1, None, Some(&vec![7; length]), &[]).expect("fits");
-    let mut bytes = builder.build();
-    let checked = Checked {
-        header: BatchHeader::parse(&bytes).expect("whole"),
-        size: bytes.len(),
-        codec: Codec::None,
-        dense: true,
-        misdescribed: false,
-    };
-    let acks = Acks::All;
-    let incoming = Incoming { bytes: &mut bytes, at: None, checked: &checked, acks, by };
-    partition.append(node.now(), incoming, Origin::Client(Verification::None), turns).expect("appended")
-}
 
 #[tokio::test]
 async fn whoever_waits_at_a_turn_that_is_lost_is_woken() {
@@ -97,7 +32,7 @@ async fn a_stop_with_a_batch_unwritten_is_not_clean() {
     let mut turns = Turns::of_client(&server.broker().replicas);
     append(&server.broker().node, &partition, Waiter(u64::MAX), 5, &mut turns);
     let stopped = server.shutdown(Duration::from_secs(10)).await;
-    assert!(matches!(&stopped, server::Stopped::Unclosed(why) if why.contains("orders-0")), "{stopped:?}");
+    assert!(matches!(&stopped, Stopped::Unclosed(why) if why.contains("orders-0")), "{stopped:?}");
 }
 
 #[tokio::test]

@@ -8,14 +8,18 @@ use super::*;
 #[tokio::test]
 async fn a_stalled_key_set_endpoint_does_not_delay_reloads() {
     let provider = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let config = milena_testkit::broker::config(&[
+    let mut properties = BrokerConfig::without_file();
+    for (name, value) in [
         ("listeners", "SASL_PLAINTEXT://127.0.0.1:0"),
         ("inter.broker.listener.name", "SASL_PLAINTEXT"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER"),
         ("sasl.oauthbearer.expected.audience", "kafka"),
         ("sasl.oauthbearer.allow.unverified.issuer", "true"),
         ("sasl.oauthbearer.jwks.endpoint.url", &format!("http://{}/keys", provider.local_addr().unwrap())),
-    ]);
+    ] {
+        properties.set(name, value);
+    }
+    let config = BrokerConfig::load(&properties).unwrap().config;
     let serve = async {
         let mut lines = BufReader::new(provider.accept().await.unwrap().0).lines();
         while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}

@@ -30,7 +30,7 @@ pub enum SchemaRefusal {
 }
 
 #[derive(Default)]
-pub(crate) struct Installed(OnceLock<Box<dyn SchemaValidator>>);
+pub(crate) struct InstalledValidator(OnceLock<Box<dyn SchemaValidator>>);
 
 impl Broker {
     /// Installs the validator for topics with schema validation. Returns false, and changes nothing, if one is already installed.
@@ -39,7 +39,7 @@ impl Broker {
     }
 }
 
-impl Installed {
+impl InstalledValidator {
     /// `inflated` holds the records of a compressed batch.
     pub(super) fn check(
         &self,
@@ -65,7 +65,7 @@ impl Installed {
     }
 }
 
-impl fmt::Debug for Installed {
+impl fmt::Debug for InstalledValidator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Installed").field(&self.0.get().is_some()).finish()
     }

@@ -3,13 +3,14 @@
 //! Not here: what is logged (events are constant words with fields, so both forms come from the same call); who writes the lines, and waits for
 //! who reads them (`log_queue`).
 
-use anyhow::Context;
-use milena_broker::observability::loggers::Loggers;
-use milena_config::BrokerConfig;
-use milena_config::broker::{LOG_FORMAT, LOG_LEVEL};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::IsTerminal;
 use std::panic::PanicHookInfo;
+
+use anyhow::Context;
+use milena_config::BrokerConfig;
+use milena_config::broker::{LOG_FORMAT, LOG_LEVEL};
+use milena_node::observability::loggers::Loggers;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::Subscriber;
 

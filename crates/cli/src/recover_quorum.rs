@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use milena_broker::startup::format::{Recovery, recover_quorum};
+use milena_control::startup::format::{Recovery, recover_quorum};
 use milena_os::Os;
 
 /// Make a stopped node the only voter of a new quorum, after a majority of the voters is permanently lost.

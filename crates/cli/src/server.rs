@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use milena_broker::server::{self, InitialTopic, Server, StartError, Stopped};
-use milena_broker::startup::adoption;
 use milena_config::broker::{ADVERTISED_LISTENERS, LOG_FORMAT, NUM_IO_THREADS};
 use milena_config::properties::Properties;
 use milena_config::sources::{Merged, Notice};
 use milena_config::{BrokerConfig, HostPort, Loaded, Warning};
+use milena_control::startup::adoption;
 use milena_engine::metadata::adoption::Carried;
 use milena_os::Os;
 use milena_os::clock::Clock;
@@ -492,9 +492,10 @@ fn patience(deadline: Duration, stall_timeout: Duration, failed: bool) -> Durati
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::Parser;
     use milena_config::properties::Properties;
+
+    use super::*;
 
     #[test]
     fn the_memory_limit_caps_the_default_number_of_workers() {

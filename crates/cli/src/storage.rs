@@ -1,18 +1,18 @@
 //! `milena storage`: formats a node's directories, looks at them, and tells what Kafka's releases are made of. Commands and output
 //! formats are those of `kafka-storage`.
 //!
-//! Not here: what formatting is (`milena_broker::startup::format`).
+//! Not here: what formatting is (`milena_control::startup::format`).
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Subcommand;
-use milena_broker::startup::format::{
-    Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, allow_kafka, format_with_credentials, info,
-};
 use milena_config::broker::CONTROLLER_QUORUM_BOOTSTRAP_SERVERS;
 use milena_config::releases;
 use milena_config::{BrokerConfig, HostPort};
+use milena_control::startup::format::{
+    Format, Formatted, Info, InitialQuorum, InitialVoter, Levels, Report, allow_kafka, format_with_credentials, info,
+};
 use milena_engine::metadata::{METADATA_VERSION, ScramCredential, ScramUser};
 use milena_os::Os;
 use milena_os::disk::Disk;

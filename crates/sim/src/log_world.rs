@@ -14,19 +14,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::log::compacted::Placed;
-use milena_broker::log::{Located, PartitionFiles};
-use milena_broker::maintenance::cleaner::pass::{Pass, PassError, Progress};
-use milena_broker::replica::log_dirs::offline::DirectoryFailed;
-use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_engine::log::compact::KeyMemory;
 use milena_engine::log::{AppendError, Ask, ClosedLog, Effects, FileKind, Log, LogOptions, ProducerError, ResumePoint};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, ProducerEpoch, ProducerId, Timestamp, TopicId};
+use milena_node::log::compacted::Placed;
+use milena_node::log::{Located, PartitionFiles};
 use milena_os::disk::Disk;
 use milena_os::disk::sim::{Crash, Faults, Operation, SimDisk};
 use milena_os::entropy::Random;
 use milena_protocol::batch::builder::{BatchBuilder, BatchOptions};
 use milena_protocol::batch::header::BatchHeader;
+use milena_storage::maintenance::cleaner::pass::{Pass, PassError, Progress};
+use milena_storage::replica::log_dirs::offline::DirectoryFailed;
+use milena_storage::replica::log_dirs::{LogDirectories, Standing};
 use milena_testkit::batches;
 
 use crate::check::indexes_agree::{self, SegmentBytes};

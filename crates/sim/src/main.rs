@@ -18,7 +18,7 @@ milena-sim [--jobs N] [--world WORLD] --planted-all      plants every bug, each 
 
 Without --world, seeds run the log and broker worlds. --log prints each node's log, filtered by MILENA_TEST_LOG if that is set.";
 
-const LOG_FILTER: &str = "info,milena_broker::maintenance::cleaner=debug,milena_sim=debug,openraft=warn";
+const LOG_FILTER: &str = "info,milena_storage::maintenance::cleaner=debug,milena_sim=debug,openraft=warn";
 
 struct Ask {
     worlds: Vec<World>,

@@ -18,7 +18,7 @@ type Print = fn(&Path) -> Result<String>;
 /// Pages below docs/reference that are printed here, and what prints them.
 const PAGES: [(&str, Print); 3] = [("protocol.md", protocol::page), ("errors.md", errors::page), ("log-events.md", log_events::page)];
 /// The rooms with a test of the name `PAGE_TEST`.
-const ROOMS: [&str; 2] = ["milena-config", "milena-broker"];
+const ROOMS: [&str; 2] = ["milena-config", "milena-node"];
 const PAGE_TEST: &str = "the_reference_page_is_current";
 
 /// Writes every page.

@@ -1,4 +1,4 @@
-//! `cargo xtask tidy`: what the compiler does not hold. Reading order: `rooms` (who may use whom), `layers` (the same inside the broker), `names` (what is not written here), `ratchet` (lengths).
+//! `cargo xtask tidy`: what the compiler does not hold. Reading order: `rooms` (who may use whom), `layers` (the same inside a crate), `names` (what is not written here), `ratchet` (lengths).
 
 mod anchor;
 mod checks;

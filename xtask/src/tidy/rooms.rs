@@ -10,6 +10,21 @@ use crate::command::cargo_output;
 /// Every crate may use it.
 const SHARED: &str = "milena-support";
 
+/// The broker's crates, from the lowest. Each may use those before it, and [`BELOW_BROKER`].
+const BROKER: [&str; 9] = [
+    "milena-node",
+    "milena-control",
+    "milena-storage",
+    "milena-replication",
+    "milena-coordinator",
+    "milena-link",
+    "milena-requests",
+    "milena-network",
+    "milena-broker",
+];
+const BELOW_BROKER: [&str; 8] =
+    ["milena-engine", "milena-reports", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
+
 /// A crate, and the crates of ours that it may use outside its tests.
 const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-config", &[]),
@@ -21,19 +36,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (SHARED, &[]),
     ("milena-security", &["milena-http", "milena-config"]),
     ("milena-client", &["milena-security", "milena-protocol", "milena-os", "milena-config"]),
-    (
-        "milena-broker",
-        &[
-            "milena-engine",
-            "milena-reports",
-            "milena-client",
-            "milena-security",
-            "milena-http",
-            "milena-protocol",
-            "milena-os",
-            "milena-config",
-        ],
-    ),
+    ("milena-s3", &[]),
+    ("milena-tier-store", &["milena-s3", "milena-os", "milena-config"]),
     ("milena-schema", &["milena-security", "milena-http", "milena-config"]),
     ("milena-gateway", &["milena-admin", "milena-client", "milena-security", "milena-http", "milena-config"]),
     (
@@ -74,7 +78,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-connect-api", &["milena-client", "milena-config"]),
     ("milena-connect-database", &["milena-client", "milena-connect-api", "milena-security"]),
     ("milena-connect-iceberg", &["milena-connect-api", "milena-connect-s3", "milena-schema"]),
-    ("milena-connect-s3", &["milena-connect-api"]),
+    ("milena-connect-s3", &["milena-connect-api", "milena-s3"]),
     ("milena-connect-schema", &["milena-connect-api", "milena-schema"]),
     (
         "milena-connect",
@@ -123,7 +127,12 @@ const EVERYTHING: &[&str] = &[
     "milena-engine",
     "milena-security",
     "milena-client",
+    "milena-node",
+    "milena-control",
+    "milena-storage",
+    "milena-requests",
     "milena-broker",
+    "milena-tier-store",
     "milena-admin",
     "milena-operations",
     "milena-tools",
@@ -147,6 +156,14 @@ pub fn faults(root: &Path) -> Result<Vec<String>> {
     Ok(packages.iter().flat_map(package_faults).collect())
 }
 
+/// `None` for a crate that is not ours.
+fn may_use(name: &str) -> Option<Vec<&'static str>> {
+    match BROKER.iter().position(|known| *known == name) {
+        Some(rank) => Some([&BROKER[..rank], &BELOW_BROKER[..]].concat()),
+        None => MAY_USE.iter().find(|(room, _)| *room == name).map(|(_, may)| may.to_vec()),
+    }
+}
+
 fn package_faults(package: &Value) -> Vec<String> {
     let name = package["name"].as_str().unwrap_or_default();
     // Rooms alone are held: benchmarks, fuzz targets and tests that are packages of their own may use anything.
@@ -157,12 +174,12 @@ fn package_faults(package: &Value) -> Vec<String> {
     let no_dependencies = Vec::new();
     let dependencies = package["dependencies"].as_array().unwrap_or(&no_dependencies);
     let used = dependencies.iter().filter(|used| used["kind"] != "dev").filter_map(|used| used["name"].as_str());
-    let may = MAY_USE.iter().find(|(room, _)| *room == name).map(|(_, may)| *may);
+    let may = may_use(name);
     let never = NEVER.iter().find(|(room, _)| *room == name).map_or(&[] as &[&str], |(_, never)| *never);
-    let is_ours = |used: &str| MAY_USE.iter().any(|(room, _)| *room == used);
+    let is_ours = |used: &str| may_use(used).is_some();
     let mut out = Vec::new();
     for used in used {
-        let refused = match may {
+        let refused = match &may {
             Some(may) => is_ours(used) && !may.contains(&used) && used != SHARED,
             // A crate without a row stands in for one of others: it knows nothing of ours.
             None => is_ours(used),

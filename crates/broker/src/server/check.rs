@@ -2,14 +2,14 @@
 
 use milena_config::BrokerConfig;
 use milena_config::topic_config::Overrides;
+use milena_control::controller::store::stored_image;
+use milena_control::startup::lifecycle;
 use milena_engine::metadata::ConfigResource;
 use milena_engine::types::BrokerId;
+use milena_node::runtime::security::{Security, check_stored};
 use milena_os::Os;
 
 use super::{Compiled, StartError};
-use crate::controller::store::stored_image;
-use crate::runtime::security::{Security, check_stored};
-use crate::startup::lifecycle;
 
 /// Fails where [`start`](super::start) would on a store, provider, mechanism or listener host, or on a directory of another node.
 /// To be called inside a tokio runtime.

@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
+use milena_control::cluster::NodeContext;
 use milena_engine::metadata::{Delta, Image, Topic, is_internal};
-
-use crate::cluster::NodeContext;
-use crate::observability::metrics::Metrics;
+use milena_node::observability::metrics::Metrics;
 
 /// The replication factor that an internal topic should have, if there are enough brokers.
 const INTERNAL_REPLICAS: usize = 3;

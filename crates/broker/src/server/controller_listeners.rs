@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use milena_config::{BrokerConfig, Listener as ListenerConfig};
+use milena_network::controller_listener::listen;
 use milena_os::Os;
+use milena_requests::api::context::Broker;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::{StartError, bind};
-use crate::api::context::Broker;
-use crate::network::controller_listener::listen;
 
 /// The listeners are served until this is dropped.
 #[derive(Debug)]

@@ -4,13 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use milena_node::runtime::io_tracker::{Calls, LATE};
+use milena_storage::replica::Replicas;
+use milena_storage::replica::append_watchdog;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::scrape::Scraper;
-use crate::replica::Replicas;
-use crate::replica::append_watchdog;
-use crate::runtime::io_tracker::{Calls, LATE};
 
 /// Watches every log directory until the broker stops; returns who waits for the end of that.
 ///
@@ -80,11 +80,11 @@ mod tests {
 
     use milena_engine::types::Waiter;
     use milena_os::Os;
+    use milena_storage::maintenance::fixture::{append, first_of};
+    use milena_storage::replica::partition::turn::Turns;
     use milena_testkit::broker::config;
 
     use super::*;
-    use crate::maintenance::fixture::{append, first_of};
-    use crate::replica::partition::turn::Turns;
     use crate::server;
 
     const LIMIT: Duration = Duration::from_secs(30);

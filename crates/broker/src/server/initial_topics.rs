@@ -1,10 +1,10 @@
 //! The topics that a single node creates before it accepts a connection, so that no client can auto-create them first.
 
+use milena_control::cluster::Cluster;
+use milena_control::cluster::forward::Patience;
 use milena_engine::metadata::CreateTopic;
 
 use super::{Server, StartError};
-use crate::cluster::Cluster;
-use crate::cluster::forward::Patience;
 
 /// A topic to create at startup, unless it exists.
 #[doc(hidden)]

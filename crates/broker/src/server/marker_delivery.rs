@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
+use milena_requests::api::context::Broker;
 use tokio::task::JoinSet;
-
-use crate::api::context::Broker;
 
 /// Runs until the broker stops. The next coordinator repeats the deliveries that are cancelled then.
 pub(super) async fn run(broker: Arc<Broker>) {

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milena_control::cluster::NodeContext;
 use milena_engine::metadata::{ConfigKind, Delta, Image, LogPosition, WantedState};
 use milena_engine::types::{BrokerId, LeaderEpoch, PartitionIndex, TopicId};
+use milena_node::runtime::shutdown::Stop;
+use milena_storage::replica::Replicas;
 use milena_support::lock;
 use tokio::task::JoinSet;
 
 use super::{StartError, cluster_events};
-use crate::cluster::NodeContext;
-use crate::replica::Replicas;
-use crate::runtime::shutdown::Stop;
 
 /// The leader epoch of each replicated partition of this broker that has no leader.
 type Leaderless = BTreeMap<(TopicId, PartitionIndex), LeaderEpoch>;

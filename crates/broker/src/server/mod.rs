@@ -24,48 +24,46 @@ use std::time::Duration;
 
 use milena_config::broker::LOG_LEVEL;
 use milena_config::{BrokerConfig, Listener as ListenerConfig};
+use milena_control::cluster::{Cluster, NodeContext, RegisterError};
+use milena_control::controller;
+use milena_control::startup::lifecycle::{self, Claimed, Home, HomeError};
+use milena_coordinator::Coordinator;
 use milena_engine::replica::fetch_session::FetchSessions;
+use milena_link::nodes::LocalNode;
+use milena_network::listener::{Census, listen};
+use milena_node::observability::loggers::Loggers;
+use milena_node::observability::metrics_listener::{self, Exposed, Health, MetricsListenerError};
+use milena_node::runtime::Compiled;
+use milena_node::runtime::admission::Admission;
+use milena_node::runtime::security::Security;
+use milena_node::runtime::shutdown::Stop;
 use milena_os::Os;
 use milena_os::net::{BindError, ListenOptions, Listener};
+use milena_requests::api::access::Access;
+use milena_requests::api::client_telemetry::Telemetry;
+use milena_requests::api::context::Broker;
+use milena_requests::api::link_extension;
+use milena_requests::api::quotas::Quotas;
+use milena_requests::api::refused_batches::RefusedBatches;
+use milena_storage::maintenance::Maintenance;
+use milena_storage::maintenance::cleaner;
+use milena_storage::maintenance::full_disk;
+use milena_storage::maintenance::hosting;
+use milena_storage::maintenance::mover;
+use milena_storage::maintenance::opening::OpenError;
+use milena_storage::maintenance::retention;
+use milena_storage::maintenance::scrub;
+use milena_storage::replica::Replicas;
+pub use milena_storage::replica::closing::Stopped;
+use milena_storage::replica::directory_failure;
 use tokio::task::{JoinHandle, JoinSet};
-
-use crate::api::access::Access;
-use crate::api::client_telemetry::Telemetry;
-use crate::api::context::Broker;
-use crate::api::link_extension;
-use crate::api::quotas::Quotas;
-use crate::api::refused_batches::RefusedBatches;
-use crate::cluster::{Cluster, NodeContext, RegisterError};
-use crate::controller;
-use crate::coordinator::Coordinator;
-use crate::link::{self, nodes::LocalNode};
-use crate::maintenance::Maintenance;
-use crate::maintenance::cleaner;
-use crate::maintenance::full_disk;
-use crate::maintenance::hosting;
-use crate::maintenance::mover;
-use crate::maintenance::opening::OpenError;
-use crate::maintenance::retention;
-use crate::maintenance::scrub;
-use crate::network::listener::{Census, listen};
-use crate::observability::loggers::Loggers;
-use crate::observability::metrics_listener::{self, Exposed, Health, MetricsListenerError};
-use crate::replica::Replicas;
-use crate::replica::directory_failure;
-use crate::replication;
-use crate::runtime::Compiled;
-use crate::runtime::admission::Admission;
-use crate::runtime::security::Security;
-use crate::runtime::shutdown::Stop;
-use crate::server::controller_listeners::ControllerListeners;
-use crate::server::membership::Membership;
-use crate::server::scrape::Scraper;
-use crate::startup::lifecycle::{self, Claimed, Home, HomeError};
 
 pub use self::check::{check, check_with_warnings};
 #[doc(hidden)]
 pub use self::initial_topics::InitialTopic;
-pub use crate::replica::closing::Stopped;
+use crate::server::controller_listeners::ControllerListeners;
+use crate::server::membership::Membership;
+use crate::server::scrape::Scraper;
 
 /// What a start waits for its resume points at most: a disk may hang.
 const RESUME_POINTS_PATIENCE: Duration = Duration::from_secs(2);
@@ -214,40 +212,40 @@ fn serve_partitions(broker: &Arc<Broker>, bound: Vec<Bound>, census: &Arc<Census
         tasks.spawn(listen(Arc::clone(broker), Arc::from(listener.name), socket, Arc::clone(census)));
     }
     let coordinating = Arc::clone(broker);
-    replication::start(
+    milena_replication::start(
         &broker.maintenance,
         &mut tasks,
         Box::new(move || coordinating.coordinator.follow_partitions(&coordinating.replicas)),
     );
     tasks.spawn(marker_delivery::run(Arc::clone(broker)));
-    tasks.spawn(until_stopped(&broker.node, link::run(link_environment(broker))));
+    tasks.spawn(until_stopped(&broker.node, milena_link::run(link_environment(broker))));
     tasks.spawn(share_queues::run(Arc::clone(broker)));
     tasks.spawn(share_queues::prune_state(Arc::clone(broker)));
     tasks.spawn(retention::run(Arc::clone(&broker.maintenance)));
     let scrub = broker.node.os.worker("scrub", 1).map_err(|error| StartError::Failed(format!("the scrub thread: {error}")))?;
     tasks.spawn(until_stopped(&broker.node, scrub::run(Arc::clone(&broker.maintenance), scrub)));
     tasks.spawn(until_stopped(&broker.node, full_disk::run(Arc::clone(&broker.maintenance))));
-    tasks.spawn(until_stopped(&broker.node, crate::maintenance::held_topics::run(Arc::clone(&broker.maintenance))));
+    tasks.spawn(until_stopped(&broker.node, milena_storage::maintenance::held_topics::run(Arc::clone(&broker.maintenance))));
     let auditing = Arc::clone(broker);
     tasks.spawn(until_stopped(&broker.node, async move {
-        tokio::join!(auditing.audit.flush(&auditing.node), crate::audit::drain::run(&auditing.audit, &auditing.replicas));
+        tokio::join!(auditing.audit.flush(&auditing.node), milena_requests::audit::drain::run(&auditing.audit, &auditing.replicas));
     }));
-    tasks.spawn(until_stopped(&broker.node, crate::maintenance::tiering::run(Arc::clone(&broker.maintenance))));
-    tasks.spawn(until_stopped(&broker.node, crate::maintenance::strays::run(Arc::clone(&broker.replicas))));
+    tasks.spawn(until_stopped(&broker.node, milena_storage::maintenance::tiering::run(Arc::clone(&broker.maintenance))));
+    tasks.spawn(until_stopped(&broker.node, milena_storage::maintenance::strays::run(Arc::clone(&broker.replicas))));
     tasks.spawn(mover::report_offline_directories(Arc::clone(&broker.maintenance)));
     mover::start(&broker.maintenance, &mut tasks).map_err(no_moves)?;
     cleaner::start(&broker.maintenance, &mut tasks).map_err(|error| StartError::Failed(format!("a cleaner thread: {error}")))?;
     Ok(tasks)
 }
 
-fn link_environment(broker: &Arc<Broker>) -> link::Environment {
+fn link_environment(broker: &Arc<Broker>) -> milena_link::Environment {
     let serving = Arc::clone(broker);
     let local: LocalNode = Arc::new(move |request| {
         let broker = Arc::clone(&serving);
         Box::pin(async move { link_extension::serve(&broker, request).await })
     });
     let (replicas, links) = (Arc::clone(&broker.replicas), Arc::clone(&broker.links));
-    link::Environment {
+    milena_link::Environment {
         replicas,
         links,
         local,
@@ -410,7 +408,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
     let replicas = Arc::clone(&maintenance.replicas);
     Ok(Broker {
         clients: Default::default(),
-        client_table: crate::observability::client_table::ClientTable::new(node.monotonic()),
+        client_table: milena_node::observability::client_table::ClientTable::new(node.monotonic()),
         traffic: node.config.settings.get(milena_config::broker::METRICS_KAFKA_NAMES).then(Box::default),
         listener_slots: Default::default(),
         node,
@@ -419,7 +417,7 @@ fn assemble(config: Arc<BrokerConfig>, os: Os, home: &Home, cluster: Cluster) ->
         fetch_sessions: Mutex::new(FetchSessions::new(config.fetch.session_cache_slots)),
         telemetry: Telemetry::default(),
         refused_batches: RefusedBatches::default(),
-        schema_validator: crate::api::schema_validation::InstalledValidator::default(),
+        schema_validator: milena_requests::api::schema_validation::InstalledValidator::default(),
         access: Access::new(&config),
         audit: Default::default(),
         change_log: Default::default(),

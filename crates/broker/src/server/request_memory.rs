@@ -2,8 +2,7 @@
 
 use milena_config::BrokerConfig;
 use milena_config::broker::{QUEUED_MAX_REQUEST_BYTES, REQUEST_MEMORY_BYTES};
-
-use crate::runtime::memory_limit;
+use milena_node::runtime::memory_limit;
 
 /// Applies to a programmatically built configuration that sets the size to zero.
 const FALLBACK: usize = 256 << 20;

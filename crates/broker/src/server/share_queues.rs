@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
+use milena_requests::api::context::Broker;
 use tokio::task::JoinSet;
-
-use crate::api::context::Broker;
 
 /// Runs until the broker stops. A change that is not written by then has not been confirmed to any client.
 pub(super) async fn run(broker: Arc<Broker>) {

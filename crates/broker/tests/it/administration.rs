@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::cluster::forward::Patience;
-use milena_broker::controller::ControllerError;
+use milena_control::cluster::forward::Patience;
+use milena_control::controller::ControllerError;
 use milena_os::Os;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::alter_partition_reassignments_request::{

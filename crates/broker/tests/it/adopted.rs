@@ -6,16 +6,16 @@ use std::fmt::Write as _;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use milena_broker::log::Located;
-use milena_broker::log::names::PARTITION_METADATA;
-use milena_broker::replica::log_dirs::LogDirectories;
-use milena_broker::replica::log_dirs::Opened;
 use milena_engine::log::{Ask, FileKind, LogOptions};
 use milena_engine::types::{Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId};
+use milena_node::log::Located;
+use milena_node::log::names::PARTITION_METADATA;
 use milena_os::disk::sim::{Faults, SimDisk};
 use milena_os::disk::{Disk, OpenOptions};
 use milena_protocol::Uuid;
 use milena_protocol::batch::{BatchHeader, Codec, ControlType, EndTxnMarker, TimestampType, batches};
+use milena_storage::replica::log_dirs::LogDirectories;
+use milena_storage::replica::log_dirs::Opened;
 
 pub(crate) const CLEAN: &[u8] = include_bytes!("../golden/logdir/clean.tar.zst");
 pub(crate) const KILLED: &[u8] = include_bytes!("../golden/logdir/killed.tar.zst");

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use milena_broker::server::Server;
-use milena_broker::startup::adoption::preview;
-use milena_broker::startup::lifecycle::Home;
 use milena_config::BrokerConfig;
+use milena_control::startup::adoption::preview;
+use milena_control::startup::lifecycle::Home;
 use milena_engine::metadata::{DirectoryId, ScramMechanism};
 use milena_engine::types::{BrokerId, PartitionIndex};
 use milena_os::clock::Clock;

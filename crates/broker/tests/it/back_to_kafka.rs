@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use milena_broker::startup::format::{KafkaObstacle, allow_kafka};
+use milena_control::startup::format::{KafkaObstacle, allow_kafka};
 use milena_os::Os;
 use milena_testkit::{batches, broker::config};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milena_broker::runtime::shutdown::Stop;
 use milena_broker::server::Server;
+use milena_node::runtime::shutdown::Stop;
 use milena_os::Os;
 use milena_os::disk::OpenOptions;
 use milena_os::disk::sim::Operation;

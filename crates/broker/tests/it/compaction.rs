@@ -7,15 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::log::PartitionFiles;
-use milena_broker::log::compacted::Placed;
-use milena_broker::maintenance::cleaner::pass::{Pass, PassError, Progress};
-use milena_broker::replica::log_dirs::Opened;
-use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_broker::server::Server;
 use milena_engine::log::compact::KeyMemory;
 use milena_engine::log::{Ask, Effects, LogOptions};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId};
+use milena_node::log::PartitionFiles;
+use milena_node::log::compacted::Placed;
 use milena_os::Os;
 use milena_os::disk::sim::{Crash, Faults, SimDisk};
 use milena_os::disk::{Disk, OpenOptions};
@@ -23,6 +20,9 @@ use milena_protocol::Records;
 use milena_protocol::batch::{BatchHeader, BatchOptions, Codec};
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_storage::maintenance::cleaner::pass::{Pass, PassError, Progress};
+use milena_storage::replica::log_dirs::Opened;
+use milena_storage::replica::log_dirs::{LogDirectories, Standing};
 use milena_testkit::batches::{self, Stored};
 use milena_testkit::{Client, requests};
 
@@ -309,9 +309,9 @@ impl World {
         while from < log.end() {
             let search = log.read(Ask { from, up_to: log.end(), max_bytes: 300, at_least_one: true }).expect("within");
             match files.find(search).expect("readable") {
-                milena_broker::log::Located::Nothing => break,
-                milena_broker::log::Located::NextSegment(next) => from = next,
-                milena_broker::log::Located::Slice(slice) => {
+                milena_node::log::Located::Nothing => break,
+                milena_node::log::Located::NextSegment(next) => from = next,
+                milena_node::log::Located::Slice(slice) => {
                     files.read(&slice, &mut bytes).expect("readable");
                     found.extend(batches::read_bytes(&bytes).expect("sound").into_iter().filter(|record| record.offset >= from.get()));
                     let last = milena_protocol::batch::batches(&bytes).map_while(Result::ok).last().expect("whole").last_offset();

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use milena_broker::runtime::shutdown::Stop;
 use milena_broker::server::{self, Server};
-use milena_broker::startup::format::{Format, Formatted, Levels, Report, format};
+use milena_control::startup::format::{Format, Formatted, Levels, Report, format};
 use milena_engine::metadata::METADATA_VERSION;
 use milena_engine::types::PartitionIndex;
+use milena_node::runtime::shutdown::Stop;
 use milena_os::Os;
 use milena_os::disk::sim::{Crash, SimDisk};
 use milena_protocol::ErrorCode;

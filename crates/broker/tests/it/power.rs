@@ -7,14 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use milena_broker::log::Located;
-use milena_broker::replica::log_dirs::Opened;
-use milena_broker::replica::log_dirs::{LogDirectories, Standing};
 use milena_engine::log::{Ask, Effects, LogOptions};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, PartitionIndex, Timestamp, TopicId};
+use milena_node::log::Located;
 use milena_os::disk::Disk;
 use milena_os::disk::sim::{Crash, Faults, SimDisk};
 use milena_protocol::batch::{BatchBuilder, BatchHeader, BatchOptions, batches};
+use milena_storage::replica::log_dirs::Opened;
+use milena_storage::replica::log_dirs::{LogDirectories, Standing};
 
 const OPTIONS: LogOptions =
     LogOptions { segment_bytes: 1200, index_interval_bytes: 150, retention_ms: None, retention_bytes: Some(4000), ..LogOptions::DEFAULT };
@@ -66,7 +66,7 @@ impl Life {
                 self.directories.write_log_starts(|_| vec![Standing { log_start: from.max(log.start()), ..self.standing() }])?;
                 self.opened.log.retain_from(now(step), from, &mut effects);
                 let retired = self.opened.files.perform(&effects)?;
-                milena_broker::log::PartitionFiles::remove(self.directories.disk(), &retired)?;
+                milena_node::log::PartitionFiles::remove(self.directories.disk(), &retired)?;
             }
             if step == 25 || step == 45 {
                 effects.clear();

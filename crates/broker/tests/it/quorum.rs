@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use milena_broker::startup::format::{self as storage, Format, InitialQuorum, InitialVoter, Levels};
-use milena_broker::startup::lifecycle::Home;
 use milena_config::{BrokerConfig, HostPort};
+use milena_control::startup::format::{self as storage, Format, InitialQuorum, InitialVoter, Levels};
+use milena_control::startup::lifecycle::Home;
 use milena_engine::metadata::{METADATA_VERSION, QuotaEntity};
 use milena_os::Os;
 use milena_os::disk::{Disk, OpenOptions};

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
+use milena_broker::server;
 use milena_engine::types::Waiter;
 use milena_os::Os;
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_storage::maintenance::fixture::{append, first_of};
+use milena_storage::replica::partition::turn::Turns;
 use milena_testkit::broker::config;
 use milena_testkit::{Client, batches, requests};
-
-use milena_broker::maintenance::fixture::{append, first_of};
-use milena_broker::replica::partition::turn::Turns;
-use milena_broker::server;
 
 const LARGEST_TIMESTAMP: i64 = -3;
 

@@ -1,7 +1,7 @@
 //! Formats a container's empty directories from the variables of Kafka's images.
 
-use milena_broker::startup::format::info;
 use milena_config::BrokerConfig;
+use milena_control::startup::format::info;
 use milena_engine::metadata::{ScramCredential, ScramUser};
 use milena_os::Os;
 

@@ -1,13 +1,13 @@
 //! Starts the schema registry, alone or inside a broker's process.
 
 use anyhow::{Context, bail};
-use milena_broker::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use milena_broker::server::Server;
 use milena_config::BrokerConfig;
 use milena_config::properties::Properties;
 use milena_config::registry::SchemaValidation;
 use milena_protocol::batch::RecordIter;
 use milena_registry::{Refusal, Registry, Validator};
+use milena_requests::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use tokio::runtime::Builder;
 
 use super::Arguments;

@@ -1,10 +1,10 @@
 //! Schema validation in the broker.
 
-use milena_broker::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use milena_client::{ErrorCode, ProducerRecord};
 use milena_config::registry::SchemaValidation;
 use milena_protocol::batch::RecordIter;
 use milena_registry::{Refusal, Validator};
+use milena_requests::api::schema_validation::{SchemaRefusal, SchemaValidator};
 use serde_json::{Value, json};
 
 use crate::fixture::{Cluster, Node, record};

@@ -17,8 +17,8 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use milena_broker::server::Server;
-use milena_broker::startup::format::{self as storage, Format, Levels};
 use milena_config::BrokerConfig;
+use milena_control::startup::format::{self as storage, Format, Levels};
 use milena_engine::metadata::METADATA_VERSION;
 use milena_os::Os;
 use milena_os::clock::Clock;

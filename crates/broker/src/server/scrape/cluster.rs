@@ -1,9 +1,9 @@
 //! The gauges of the whole cluster. Every node computes them from its own image, so they do not depend on reaching the controller.
 
 use milena_config::dynamic::BALANCER_STATE;
+use milena_control::cluster::NodeContext;
 use milena_engine::metadata::{ConfigResource, Image};
 
-use crate::cluster::NodeContext;
 use crate::server::cluster_events::under_replicated_internal_topics;
 
 pub(super) fn look(node: &NodeContext, image: &Image) {

@@ -4,17 +4,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_control::cluster::NodeContext;
+use milena_coordinator::leaders::PartitionKey;
 use milena_engine::group::{Committed, GroupId, Liveness, Watched};
 use milena_engine::metadata::{Image, Topic};
 use milena_engine::types::{Offset, Timestamp, TopicId};
+use milena_node::observability::metrics::series::label;
 use milena_reports::lag::{Backlog, Progress};
+use milena_requests::api::context::Broker;
 
 use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
-use crate::api::context::Broker;
-use crate::cluster::NodeContext;
-use crate::coordinator::leaders::PartitionKey;
-use crate::observability::metrics::series::label;
 
 /// Group ids that are taken from a shard at once.
 const IDS_AT_ONCE: usize = 256;

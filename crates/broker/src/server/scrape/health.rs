@@ -5,13 +5,12 @@ use std::sync::Mutex;
 
 use milena_engine::metadata::Image;
 use milena_engine::types::Offset;
+use milena_node::observability::metrics::series::label;
+use milena_node::observability::metrics_listener::Readiness;
 use milena_reports::health::{Assessor, ClusterView, Severity, rejoin_obstacles};
+use milena_requests::api::context::Broker;
+use milena_requests::api::health_report::{local_view, throttled, topic_views};
 use milena_support::lock;
-
-use crate::api::context::Broker;
-use crate::api::health_report::{local_view, throttled, topic_views};
-use crate::observability::metrics::series::label;
-use crate::observability::metrics_listener::Readiness;
 
 /// Keeps what the last check has derived from the topics, until the metadata changes. The disks and the quorum are read each time.
 #[derive(Debug, Default)]

@@ -7,14 +7,14 @@ use std::fmt::Display;
 
 use milena_engine::metadata::Image;
 use milena_http::prometheus::{label, write_family, write_sample};
+use milena_node::observability::metrics::{Counter, Metric, Metrics};
+use milena_node::observability::traffic::Traffic;
 use milena_os::usage::Usage;
+use milena_requests::api::context::Broker;
+use milena_storage::replica::partition::Partition;
 use milena_support::lock;
 
 use super::Limits;
-use crate::api::context::Broker;
-use crate::observability::metrics::{Counter, Metric, Metrics};
-use crate::observability::traffic::Traffic;
-use crate::replica::partition::Partition;
 
 const HELP: &str = "As in Kafka.";
 

@@ -11,17 +11,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{join, join_all};
 use futures_util::stream::iter;
+use milena_control::cluster::NodeContext;
+use milena_coordinator::leaders::{Leader, PartitionKey, local_log};
 use milena_engine::metadata::Image;
 use milena_engine::replica::fetch_session::Want;
 use milena_engine::replica::view::Isolation;
 use milena_engine::types::{BrokerId, LeaderEpoch, Monotonic, Offset};
 use milena_reports::lag::{Aborted, Backlog, Search};
-
-use crate::cluster::NodeContext;
-use crate::coordinator::leaders::{Leader, PartitionKey, local_log};
-use crate::replica::Replicas;
-use crate::replica::partition::Partition;
-use crate::replica::partition::read::Ask;
+use milena_storage::replica::Replicas;
+use milena_storage::replica::partition::Partition;
+use milena_storage::replica::partition::read::Ask;
 
 /// How long a scrape waits for disks, the object store and other brokers.
 const TIME_LIMIT: Duration = Duration::from_millis(800);

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use milena_node::observability::metrics::series::label;
 use milena_reports::link::losses::Missing;
 use milena_reports::link::{FindingKind, LinkStatus, PartitionStatus};
-
-use crate::api::context::Broker;
-use crate::observability::metrics::series::label;
+use milena_requests::api::context::Broker;
 
 pub(super) fn look(broker: &Broker) {
     let links = broker.links.latest(&broker.node);

@@ -29,19 +29,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use milena_network::listener::Census;
+use milena_node::observability::metrics::series::label;
+use milena_node::observability::metrics_listener::Readiness;
+use milena_node::runtime::shutdown::Stop;
 use milena_os::Os;
 use milena_os::thread::Worker;
 use milena_os::usage::Usage;
+use milena_requests::api::context::Broker;
+use milena_storage::replica::Replicas;
 use milena_support::lock;
 
 use self::groups::{Baselines, Groups};
 use self::lags::Lags;
-use crate::api::context::Broker;
-use crate::network::listener::Census;
-use crate::observability::metrics::series::label;
-use crate::observability::metrics_listener::Readiness;
-use crate::replica::Replicas;
-use crate::runtime::shutdown::Stop;
 
 /// A number for each of some labels.
 type Numbers = Vec<(Arc<str>, f64)>;
@@ -129,7 +129,7 @@ impl Scraper {
 
     /// A disk hangs, and the thread may wait for it: another one goes on.
     pub(crate) fn replace_thread(&self) {
-        crate::runtime::io_tracker::replace_thread(&self.worker);
+        milena_node::runtime::io_tracker::replace_thread(&self.worker);
     }
 }
 

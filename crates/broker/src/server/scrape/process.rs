@@ -1,9 +1,8 @@
 //! The `process_*` metrics that Prometheus's client libraries export.
 
 use milena_http::prometheus::{write_family, write_sample};
+use milena_node::observability::metrics::Metrics;
 use milena_os::usage::Usage;
-
-use crate::observability::metrics::Metrics;
 
 /// Leaves out what the system does not report.
 pub(super) fn write(out: &mut String, metrics: &Metrics, usage: &Usage) {

@@ -1,9 +1,8 @@
 //! The replication gauges of the partitions that this broker leads.
 
 use milena_engine::replica::integrity::Integrity;
-
-use crate::observability::metrics::series::label;
-use crate::replica::Replicas;
+use milena_node::observability::metrics::series::label;
+use milena_storage::replica::Replicas;
 
 pub(super) fn look(replicas: &Replicas) {
     let (hosted, image) = (replicas.partitions.hosted(), replicas.node.image());

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use milena_coordinator::queues::watch::Counts;
 use milena_engine::metadata::Image;
 use milena_engine::share::ShareKey;
 use milena_engine::types::Offset;
+use milena_node::observability::metrics::series::label;
+use milena_requests::api::context::Broker;
 
 use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
-use crate::api::context::Broker;
-use crate::coordinator::queues::watch::Counts;
-use crate::observability::metrics::series::label;
 
 /// Places in the partitions whose end offsets are needed. No record is at their offset, so none is searched for.
 pub(super) fn places(broker: &Broker, limits: &Limits) -> Vec<Place> {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_node::observability::metrics::series::label;
 use milena_reports::storage::TierPartition;
+use milena_storage::replica::Replicas;
 
 use super::Limits;
-use crate::observability::metrics::series::label;
-use crate::replica::Replicas;
 
 pub(super) fn look(replicas: &Replicas, limits: &Limits) {
     let (report, metrics) = (replicas.tier_report(true), &replicas.node.metrics);

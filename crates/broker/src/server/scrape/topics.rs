@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
+use milena_control::cluster::NodeContext;
 use milena_engine::types::Now;
+use milena_node::observability::metrics::series::label;
+use milena_storage::maintenance::Maintenance;
+use milena_storage::maintenance::cleaner::Watched;
+use milena_storage::replica::partition::figures::Figures;
+use milena_storage::replica::partition::table::HostedTopic;
+use milena_storage::replica::partition::{OutOfService, Partition};
 
 use super::{Directories, Limits, Numbers};
-use crate::cluster::NodeContext;
-use crate::maintenance::Maintenance;
-use crate::maintenance::cleaner::Watched;
-use crate::observability::metrics::series::label;
-use crate::replica::partition::figures::Figures;
-use crate::replica::partition::table::HostedTopic;
-use crate::replica::partition::{OutOfService, Partition};
 
 /// What all partitions make together.
 #[derive(Debug, Default)]

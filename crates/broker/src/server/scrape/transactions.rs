@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use milena_engine::log::transactions::OpenTransaction;
 use milena_engine::types::Now;
-
-use crate::api::context::Broker;
-use crate::observability::metrics::series::label;
+use milena_node::observability::metrics::series::label;
+use milena_requests::api::context::Broker;
 
 /// Younger transactions get no series of their own. Most end within this time, and each would add a short-lived series.
 const REPORTED_FROM: Duration = Duration::from_secs(1);

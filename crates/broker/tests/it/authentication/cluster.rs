@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use milena_broker::startup::format::{Format, InitialQuorum, Levels, format_with_credentials};
 use milena_client::wire::{Login, LoginStep};
+use milena_control::startup::format::{Format, InitialQuorum, Levels, format_with_credentials};
 use milena_engine::metadata::{ConfigKind, ConfigResource, METADATA_VERSION, ScramCredential, ScramMechanism, ScramUser};
 use milena_os::Os;
 use milena_os::disk::Disk;

@@ -78,7 +78,7 @@ async fn every_api_but_api_versions_closes_an_unauthenticated_connection() {
     logged_in(&broker).await.call_newest(&requests::create_topic("t", 1, &[])).await.unwrap();
     let (offset, mut refused) = (broker.server().broker().node.image().offset(), 0);
     let keys =
-        milena_broker::api::permissions().map(|(key, _)| key).filter(|key| ![ApiKey::ApiVersions, ApiKey::SaslHandshake].contains(key));
+        milena_requests::api::permissions().map(|(key, _)| key).filter(|key| ![ApiKey::ApiVersions, ApiKey::SaslHandshake].contains(key));
     for (key, address) in keys.flat_map(|key| [(key, broker.address()), (key, broker.server().controller_addresses()[0])]) {
         let (version, mut frame) = (info(key).accepts.1, Encoder::new());
         [key.code(), version, 0, 0, -1].into_iter().for_each(|field| frame.i16(field));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_admin::audit::TOPIC as AUDIT_TOPIC;
-use milena_broker::api::{self, Permission};
 use milena_protocol::api::info;
 use milena_protocol::enums::{AclOperation, AclResourceType};
 use milena_protocol::messages::delete_records_request::DeleteRecordsRequest;
@@ -12,6 +11,7 @@ use milena_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use milena_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use milena_protocol::messages::incremental_alter_configs_request::{AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::{AnyRequest, ApiKey, ErrorCode};
+use milena_requests::api::{self, Permission};
 use milena_testkit::cluster::CLIENT_IP;
 use milena_testkit::{Client, TestCluster, batches, requests, simulate};
 use serde_json::{Value, json};

@@ -1,12 +1,12 @@
 //! Runs `cases` over the broker's API table. An API without a case fails here.
 
-use milena_broker::api::{self, Permission};
 use milena_protocol::api::{info, request_header_version, response_header_version};
 use milena_protocol::enums::AclResourceType;
 use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::request_header::RequestHeader;
 use milena_protocol::messages::response_header::ResponseHeader;
 use milena_protocol::{AnyRequest, AnyResponse, ApiKey, Cursor, Encoder};
+use milena_requests::api::{self, Permission};
 use milena_testkit::client::CallError;
 use milena_testkit::{Client, simulate};
 

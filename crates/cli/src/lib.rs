@@ -80,6 +80,8 @@ pub fn run_with(plugins: milena_connect::Plugins) -> ExitCode {
 fn run_command(workers: connect::Workers) -> ExitCode {
     // First, before the heap grows. A failure only costs memory.
     let _ = milena_os::process::disable_transparent_huge_pages();
+    #[cfg(feature = "tiering")]
+    milena_os::store::install(milena_tier_store::open);
     let builtin = match milena_tools::dispatch(std::env::args_os().collect(), Arguments::command) {
         ControlFlow::Break(code) => return code,
         ControlFlow::Continue(builtin) => builtin,

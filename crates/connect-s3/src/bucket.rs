@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderValue, Uri};
 use milena_connect_api::{Config, Error, Key, Kind, Result};
-use milena_support::{Backoff, s3};
+use milena_support::Backoff;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
@@ -140,8 +140,8 @@ impl Bucket {
 }
 
 fn builder(config: &Config, options: ClientOptions) -> Result<AmazonS3Builder> {
-    let key = config.get(KEY_ID).map(|id| config.string(SECRET_KEY).map(|secret| s3::AccessKey { id, secret })).transpose()?;
-    let access = s3::Access {
+    let key = config.get(KEY_ID).map(|id| config.string(SECRET_KEY).map(|secret| milena_s3::AccessKey { id, secret })).transpose()?;
+    let access = milena_s3::Access {
         bucket: config.string("s3.bucket.name")?,
         region: config.get("s3.region"),
         endpoint: config.get("store.url"),

@@ -5,15 +5,12 @@
 //!
 //! A failed request is repeated a few times, and more often while other requests succeed: such a store is throttling, not down.
 
-#[cfg(feature = "object-store")]
-mod key_file;
-#[cfg(feature = "object-store")]
-mod real;
 mod sim;
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +35,25 @@ const ATTEMPTS_TIME: Duration = Duration::from_secs(10);
 /// A store counts as throttling for this long after a response.
 const RESPONSE_COUNTS_FOR: Duration = Duration::from_secs(2);
 
+static OPEN_REAL: OnceLock<OpenReal> = OnceLock::new();
+
+/// Creates the client of a real store, without sending a request.
+pub type OpenReal = fn(&StoreConfig) -> Result<Box<dyn RealStore>, StoreError>;
+
+/// One attempt of a request.
+pub type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Response, StoreError>> + Send + 'a>>;
+
+/// The client of a store that is not simulated. Its libraries are large, so another crate implements it.
+pub trait RealStore: std::fmt::Debug + Send + Sync {
+    /// Sends the request once. `name` includes the configured prefix.
+    fn call(&self, name: String, request: Request) -> Attempt<'_>;
+}
+
+/// Lets [`Store::open`] open real stores in this process. Only the first call has an effect.
+pub fn install(open: OpenReal) {
+    OPEN_REAL.get_or_init(|| open);
+}
+
 /// A handle to the store.
 #[derive(Debug)]
 pub struct Store {
@@ -51,8 +67,7 @@ pub struct Store {
 
 #[derive(Debug)]
 enum Backend {
-    #[cfg(feature = "object-store")]
-    Real(real::RealStore),
+    Real(Box<dyn RealStore>),
     Sim(Arc<SimStore>),
 }
 
@@ -71,8 +86,9 @@ pub enum StoreError {
     Failed(String),
 }
 
+/// What to do with a named object or directory.
 #[derive(Debug, Clone)]
-enum Request {
+pub enum Request {
     Put(Bytes),
     Create(Bytes),
     Get(Option<Range<u64>>),
@@ -90,10 +106,10 @@ enum Request {
 
 /// Requests leave empty what they do not return.
 #[derive(Debug, Default)]
-struct Response {
-    content: Bytes,
-    names: Vec<String>,
-    sizes: Vec<u64>,
+pub struct Response {
+    pub content: Bytes,
+    pub names: Vec<String>,
+    pub sizes: Vec<u64>,
 }
 
 impl Store {
@@ -101,10 +117,10 @@ impl Store {
     pub fn open(os: &Os, config: &StoreConfig) -> Result<Self, StoreError> {
         let backend = match &os.net {
             Net::Memory(net) => Backend::Sim(Arc::clone(net.store())),
-            #[cfg(feature = "object-store")]
-            Net::Tcp => Backend::Real(real::RealStore::open(config)?),
-            #[cfg(not(feature = "object-store"))]
-            Net::Tcp => return Err(StoreError::Failed("this build lacks the Cargo feature `tiering`".to_owned())),
+            Net::Tcp => {
+                let open = OPEN_REAL.get().ok_or_else(|| StoreError::Failed("this build lacks the Cargo feature `tiering`".to_owned()))?;
+                Backend::Real(open(config)?)
+            }
         };
         Ok(Self {
             prefix: config.prefix.clone(),
@@ -215,7 +231,6 @@ impl Store {
 
     async fn attempt(&self, name: &str, request: Request) -> Result<Response, StoreError> {
         match &self.backend {
-            #[cfg(feature = "object-store")]
             Backend::Real(store) => store.call(self.full_name(name), request).await,
             Backend::Sim(store) => store.call(&self.clock, self.full_name(name), request).await,
         }

@@ -5,8 +5,6 @@ mod clock;
 mod collect;
 mod limiter;
 mod lock;
-#[cfg(feature = "s3")]
-pub mod s3;
 
 pub use backoff::Backoff;
 pub use clock::wall_clock_ms;

@@ -1,12 +1,16 @@
-//! The stores of the `object_store` crate. Requests run on their own thread, because signing an upload hashes all of it.
+//! The real stores of tiered storage, on the `object_store` crate. The binary passes [`open`] to `milena_os::store::install`.
+//!
+//! Requests run on their own thread, because signing an upload hashes all of it. Each is sent once: `milena_os::store` repeats it.
+
+mod key_file;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
 use milena_config::tiering::{Backend, StoreConfig};
+use milena_os::store::{Attempt, RealStore, Request, Response, StoreError};
 use milena_support::lock;
-use milena_support::s3;
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
@@ -14,8 +18,7 @@ use object_store::path::Path;
 use object_store::{ClientOptions, Error, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
 use tokio::runtime::Runtime;
 
-use super::key_file::{self, Key};
-use super::{Request, Response, StoreError};
+use crate::key_file::Key;
 
 /// For one attempt. It allows an upload at 280 KiB/s.
 const ATTEMPT_TIMEOUT: &str = "60s";
@@ -23,8 +26,13 @@ const ATTEMPT_TIMEOUT: &str = "60s";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 const BLOCKING_THREADS_MAX: usize = 16;
 
+/// Creates the client of the configured store, without sending a request.
+pub fn open(config: &StoreConfig) -> Result<Box<dyn RealStore>, StoreError> {
+    Ok(Box::new(Connection::open(config)?))
+}
+
 #[derive(Debug)]
-pub(super) struct RealStore {
+struct Connection {
     client: Arc<Client>,
     /// The store lists objects in the order of their names. A directory and S3's directory buckets do not.
     is_ordered: bool,
@@ -71,8 +79,14 @@ fn connect(config: &StoreConfig, key: Option<&Key>) -> Result<Arc<dyn ObjectStor
     client(&config.backend, config.sends_checksums, key).map_err(|error| StoreError::Failed(describe(&error)))
 }
 
-impl RealStore {
-    pub(super) fn open(config: &StoreConfig) -> Result<Self, StoreError> {
+impl RealStore for Connection {
+    fn call(&self, name: String, request: Request) -> Attempt<'_> {
+        Box::pin(self.send(name, request))
+    }
+}
+
+impl Connection {
+    fn open(config: &StoreConfig) -> Result<Self, StoreError> {
         let is_ordered = match &config.backend {
             Backend::Directory { .. } => false,
             Backend::S3 { bucket, .. } => !bucket.ends_with("--x-s3"),
@@ -84,7 +98,7 @@ impl RealStore {
         Ok(Self { client, is_ordered, runtime: Some(builder.build().map_err(|error| StoreError::Failed(error.to_string()))?) })
     }
 
-    pub(super) async fn call(&self, name: String, request: Request) -> Result<Response, StoreError> {
+    async fn send(&self, name: String, request: Request) -> Result<Response, StoreError> {
         let (client, is_ordered) = (Arc::clone(&self.client), self.is_ordered);
         let is_create = matches!(request, Request::Create(_));
         let is_transfer = matches!(request, Request::Put(_) | Request::Get(_));
@@ -115,7 +129,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-impl Drop for RealStore {
+impl Drop for Connection {
     /// Shutdown does not wait for requests in flight.
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
@@ -129,13 +143,13 @@ fn client(backend: &Backend, sends_checksums: bool, from_file: Option<&Key>) -> 
         // It is not created, because it may be on a file system that is not mounted yet.
         Backend::Directory { root } => Arc::new(LocalFileSystem::new_with_prefix(root)?.with_fsync(true).with_automatic_cleanup(true)),
         Backend::S3 { bucket, region, endpoint, is_path_style, key } => {
-            let configured = key.as_ref().map(|(id, secret)| s3::AccessKey { id: id.reveal(), secret: secret.reveal() });
-            let access = s3::Access {
+            let configured = key.as_ref().map(|(id, secret)| milena_s3::AccessKey { id: id.reveal(), secret: secret.reveal() });
+            let access = milena_s3::Access {
                 bucket,
                 region: region.as_deref(),
                 endpoint: endpoint.as_deref(),
                 is_path_style: *is_path_style,
-                key: from_file.map(|key| s3::AccessKey { id: &key.id, secret: &key.secret }).or(configured),
+                key: from_file.map(|key| milena_s3::AccessKey { id: &key.id, secret: &key.secret }).or(configured),
                 sends_checksums,
                 timeout: ATTEMPT_TIMEOUT,
             };

@@ -69,7 +69,7 @@ impl Session {
     /// The leader responded with session `id`, which is 0 if it keeps none.
     pub fn on_response(&mut self, id: i32) {
         if SessionId(id) == SessionId::NONE {
-            *self = Self::new();
+            *self = Self::default();
         } else {
             (self.id, self.epoch) = (SessionId(id), self.epoch.next());
         }
@@ -77,7 +77,7 @@ impl Session {
 
     /// The leader's state is unknown. The next request closes the session and opens another.
     pub fn reset(&mut self) {
-        *self = Self { id: self.id, ..Self::new() };
+        *self = Self { id: self.id, ..Self::default() };
     }
 }
 

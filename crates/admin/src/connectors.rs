@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use milena_client::admin::Admin;
+use milena_support::ByInsert;
 use regex::Regex;
 use serde_json::Value;
 
@@ -73,9 +74,9 @@ pub async fn sink_lag(admin: &Admin, worker: &Value, name: &str, config: &Value,
     }
     let group = option("consumer.override.group.id").map_or_else(|| format!("connect-{name}"), str::to_owned);
     let listed = option("topics").unwrap_or_default().split(',').map(str::trim).filter(|topic| !topic.is_empty());
-    let mut topics = BTreeSet::from_iter(listed.map(str::to_owned));
+    let mut topics = BTreeSet::by_insert(listed.map(str::to_owned));
     let mut committed =
-        Offsets::from_iter(admin.list_group_offsets(&group).await?.into_iter().map(|(partition, it)| (partition, it.offset)));
+        Offsets::by_insert(admin.list_group_offsets(&group).await?.into_iter().map(|(partition, it)| (partition, it.offset)));
     match option("topics.regex").map(|pattern| Regex::new(&format!("^(?:{pattern})$"))) {
         Some(Ok(pattern)) => {
             let all = admin.list_topics().await?.into_iter();

@@ -36,7 +36,7 @@ pub async fn purge(admin: &Admin, topic_id: [u8; 16]) -> Result<(), Error> {
 /// The bytes that all replicas of each topic take on disk. `None` if one of its brokers has not reported, for example because the user
 /// lacks Describe on the cluster.
 pub async fn sizes(admin: &Admin, topics: &[DeletedTopic]) -> Vec<Option<u64>> {
-    let brokers: std::collections::BTreeSet<i32> = topics.iter().flat_map(|topic| topic.brokers.iter().copied()).collect();
+    let brokers: std::collections::BTreeSet<i32> = topics.iter().flat_map(|topic| topic.brokers.iter().copied()).collect_by_insert();
     let report = async |broker: i32| Some((broker, storage::call(admin, broker, &StorageRequest::Describe).await.ok()?.held_bytes));
     let reports: BTreeMap<_, _> = join_all(brokers.into_iter().map(report)).await.into_iter().flatten().collect_by_insert();
     let size = |topic: &DeletedTopic| topic.brokers.iter().map(|broker| reports.get(broker)?.get(&topic.id()).copied()).sum();

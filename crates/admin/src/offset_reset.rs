@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{ErrorCode, ErrorKind, TopicPartition};
+use milena_support::{ByInsert, CollectByInsert};
 
 use crate::partitions::{Offsets, look_up, until_offline};
 
@@ -111,7 +112,9 @@ pub async fn activity(admin: &Admin, group: &str, kind: GroupKind) -> milena_cli
 /// Computes a new offset for each of `partitions`, or fails. Only `Current` and `Shift` use `committed`.
 pub async fn plan(admin: &Admin, partitions: &[TopicPartition], committed: &Offsets, target: Target) -> Result<Plan, PlanError> {
     match target {
-        Target::Offset(offset) => plan_offsets(admin, &partitions.iter().map(|partition| (partition.clone(), offset)).collect()).await,
+        Target::Offset(offset) => {
+            plan_offsets(admin, &partitions.iter().map(|partition| (partition.clone(), offset)).collect_by_insert()).await
+        }
         Target::Shift(shift) => plan_offsets(admin, &shifted(partitions, committed, shift)?).await,
         Target::Latest => at_log_ends(admin, partitions).await,
         Target::Earliest => {
@@ -181,7 +184,7 @@ fn shifted(partitions: &[TopicPartition], committed: &Offsets, shift: i64) -> Re
         Some(offset) => Ok((partition.clone(), offset.saturating_add(shift))),
         None => Err(PlanError::NothingToShift(partition.clone())),
     };
-    partitions.iter().map(shift_one).collect()
+    partitions.iter().map(shift_one).collect::<Result<Vec<_>, _>>().map(ByInsert::by_insert)
 }
 
 async fn at_log_ends(admin: &Admin, partitions: &[TopicPartition]) -> Result<Plan, PlanError> {
@@ -202,7 +205,7 @@ fn with_bounds(partitions: &[TopicPartition], starts: &Offsets, ends: &Offsets) 
         (Some(&log_start), Some(&log_end)) => Ok((partition.clone(), NewOffset { offset: log_end, log_start, log_end, adjustment: None })),
         _ => Err(PlanError::UnknownBounds(partition.clone())),
     };
-    partitions.iter().map(bounded).collect()
+    partitions.iter().map(bounded).collect::<Result<Vec<_>, _>>().map(ByInsert::by_insert)
 }
 
 #[cfg(test)]

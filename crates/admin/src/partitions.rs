@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, OffsetSpec, TopicDescription};
 use milena_client::{Result, TopicPartition};
+use milena_support::ByInsert;
 
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -18,8 +19,8 @@ pub async fn all_partitions(admin: &Admin, topic: &str) -> Result<Vec<TopicParti
 
 /// All partitions of the topics of `partitions`. A topic that cannot be described keeps only the given ones.
 pub async fn whole_topics(admin: &Admin, partitions: &[TopicPartition]) -> Result<Vec<TopicPartition>> {
-    let mut all = BTreeSet::from_iter(partitions.iter().cloned());
-    let names = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic().to_owned()));
+    let mut all = BTreeSet::by_insert(partitions.iter().cloned());
+    let names = BTreeSet::by_insert(partitions.iter().map(|partition| partition.topic().to_owned()));
     for topic in admin.describe_topics(&Vec::from_iter(names)).await?.into_values().flatten() {
         all.extend(topic.partitions.iter().map(|partition| TopicPartition::new(topic.name.as_str(), partition.index)));
     }
@@ -50,7 +51,7 @@ pub async fn until_offline(admin: &Admin, partitions: &[TopicPartition]) -> Vec<
 }
 
 async fn leaderless(admin: &Admin, partitions: &[TopicPartition]) -> Vec<TopicPartition> {
-    let names = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic().to_owned()));
+    let names = BTreeSet::by_insert(partitions.iter().map(|partition| partition.topic().to_owned()));
     let mut found = Vec::new();
     for topic in admin.describe_topics(&Vec::from_iter(names)).await.unwrap_or_default().into_values().flatten() {
         let without_leader = topic.partitions.iter().filter(|partition| partition.leader.is_none());

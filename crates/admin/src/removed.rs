@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use milena_client::admin::Admin;
+use milena_support::CollectByInsert;
 
 use crate::extension::{Error, Request, Response, call_broker};
 
@@ -62,7 +63,7 @@ pub async fn find(admin: &Admin, topic_id: [u8; 16], replicas: impl IntoIterator
     let registered = admin.describe_cluster_with_fenced().await?.nodes;
     let live: Vec<i32> = registered.iter().filter(|node| !node.fenced).map(|node| node.id).collect();
     let known = replicas.into_iter().chain(registered.iter().map(|node| node.id));
-    let down: std::collections::BTreeSet<i32> = known.filter(|broker| !live.contains(broker)).collect();
+    let down: std::collections::BTreeSet<i32> = known.filter(|broker| !live.contains(broker)).collect_by_insert();
     let mut holdings =
         Holdings { unasked: down.into_iter().map(|broker| (broker, "it is down".to_owned())).collect(), ..Holdings::default() };
     for broker in live {
@@ -99,7 +100,7 @@ pub async fn topics(admin: &Admin) -> Result<Survey, Error> {
 /// Erases the removed records of a live topic on every broker. Returns the brokers that have not, each with the reason.
 pub async fn purge(admin: &Admin, topic_id: [u8; 16]) -> Result<BTreeMap<i32, String>, Error> {
     let responses = call_all(admin, &Request::PurgeRemoved { topic_id }).await?;
-    Ok(responses.into_iter().filter_map(|(broker, response)| Some((broker, response.err()?))).collect())
+    Ok(responses.into_iter().filter_map(|(broker, response)| Some((broker, response.err()?))).collect_by_insert())
 }
 
 /// The response of each registered broker, or why there is none.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, TransactionFilter};
 use milena_reports::health::wording::list;
+use milena_support::{ByInsert, CollectByInsert};
 use serde::Serialize;
 
 const MAX_NAMED: usize = 5;
@@ -161,7 +162,7 @@ pub async fn open_transactions(admin: &Admin, group: &Observed) -> Vec<(TopicPar
 /// The topics in which records wait, although the members of a stable group have only partitions of other topics.
 fn left_topics(group: &Observed) -> BTreeSet<&str> {
     let topics_with = |condition: fn(&Standing) -> bool| -> BTreeSet<&str> {
-        group.partitions.iter().filter(|(_, standing)| condition(standing)).map(|(partition, _)| partition.topic()).collect()
+        group.partitions.iter().filter(|(_, standing)| condition(standing)).map(|(partition, _)| partition.topic()).collect_by_insert()
     };
     let assigned = topics_with(|it| it.has_owner);
     if group.state != "Stable" || group.is_share || assigned.is_empty() {
@@ -173,9 +174,13 @@ fn left_topics(group: &Observed) -> BTreeSet<&str> {
 /// The partitions that no member of a stable group has, in the topics that its members read.
 fn unowned_partitions(group: &Observed) -> BTreeSet<&TopicPartition> {
     let (owned, unowned): (Vec<_>, Vec<_>) = group.partitions.iter().partition(|(_, standing)| standing.has_owner);
-    let read = BTreeSet::from_iter(owned.into_iter().map(|(partition, _)| partition.topic()));
+    let read = BTreeSet::by_insert(owned.into_iter().map(|(partition, _)| partition.topic()));
     let is_settled = group.state == "Stable" && !group.is_share;
-    unowned.into_iter().map(|(partition, _)| partition).filter(|partition| is_settled && read.contains(partition.topic())).collect()
+    unowned
+        .into_iter()
+        .map(|(partition, _)| partition)
+        .filter(|partition| is_settled && read.contains(partition.topic()))
+        .collect_by_insert()
 }
 
 /// Lists the partitions for which `condition` holds, if there are any.

@@ -93,17 +93,17 @@ pub async fn clear_topics(admin: &Admin, topics: &[String]) -> Vec<ThrottleError
 impl Transfer {
     /// A partition that stays on `replicas` until [`Transfer::move_to`] names its new ones.
     pub fn from_replicas(replicas: &[i32]) -> Self {
-        Self { sources: replicas.iter().copied().collect(), destinations: BTreeSet::new() }
+        Self { sources: replicas.iter().copied().collect_by_insert(), destinations: BTreeSet::new() }
     }
 
     pub fn in_progress(reassignment: &Reassignment) -> Self {
         let destinations: BTreeSet<i32> = reassignment.adding.iter().copied().collect_by_insert();
-        Self { sources: reassignment.replicas.iter().copied().filter(|id| !destinations.contains(id)).collect(), destinations }
+        Self { sources: reassignment.replicas.iter().copied().filter(|id| !destinations.contains(id)).collect_by_insert(), destinations }
     }
 
     /// Replaces the destinations with those of `replicas` that have no copy yet.
     pub fn move_to(&mut self, replicas: &[i32]) {
-        self.destinations = replicas.iter().copied().filter(|id| !self.sources.contains(id)).collect();
+        self.destinations = replicas.iter().copied().filter(|id| !self.sources.contains(id)).collect_by_insert();
     }
 }
 

@@ -10,6 +10,7 @@ use milena_engine::metadata::{ScramCredential, ScramMechanism, ScramUser};
 use milena_os::Os;
 use milena_security::sasl::Nonce;
 use milena_security::sasl::scram::{self, Hash, ITERATIONS};
+use milena_support::ByInsert;
 
 const FORM: &str = "expected SCRAM-SHA-256=[name=USER,password=PASSWORD] or the same with SCRAM-SHA-512";
 const FIELDS: [&str; 5] = ["name", "password", "iterations", "salt", "saltedpassword"];
@@ -22,7 +23,7 @@ pub(crate) fn parse(os: &Os, argument: &str) -> anyhow::Result<(ScramUser, Scram
 /// The credentials that the variables of Bitnami's image ask for.
 pub(crate) fn of_environment(os: &Os, users: &[sources::ScramUser]) -> anyhow::Result<Vec<(ScramUser, ScramCredential)>> {
     let derive = |user: &sources::ScramUser| {
-        let fields = BTreeMap::from([("name", user.name.as_str()), ("password", user.password.reveal())]);
+        let fields = BTreeMap::by_insert([("name", user.name.as_str()), ("password", user.password.reveal())]);
         credential(os, &user.mechanism, &fields).with_context(|| format!("the SCRAM user {}", user.name))
     };
     users.iter().map(derive).collect()

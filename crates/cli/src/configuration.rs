@@ -8,6 +8,7 @@ use milena_config::sources::{LoadError, Merged, Notice, SourceError, Sources, is
 use milena_os::disk::Disk;
 use milena_os::process;
 use milena_security::SystemHost;
+use milena_support::CollectByInsert;
 
 use crate::deployment::{self, DIRECTORY_VARIABLE, Input};
 use crate::startup_topics;
@@ -66,7 +67,7 @@ pub(crate) fn read_client_file(file: Option<&Path>) -> anyhow::Result<(std::coll
     let Some(file) = file else { return Ok(Default::default()) };
     let context = || format!("cannot read {}", file.display());
     let read = Properties::parse(&Disk::Real.read(file).with_context(context)?).with_context(context)?;
-    let mut properties = read.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let mut properties = read.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert();
     let secrets = providers::resolve_all(&mut properties, &SystemHost)?;
     apply_jvm_flags(&mut properties, &SystemHost).iter().for_each(|flag| eprintln!("milena: {flag}"));
     Ok((properties, secrets))

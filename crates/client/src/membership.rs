@@ -10,6 +10,7 @@ use milena_protocol::messages::heartbeat_request::HeartbeatRequest;
 use milena_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use milena_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use milena_support::CollectByInsert;
 
 use crate::backoff::deadline_after;
 use crate::cluster::{Cluster, Lane, Route, Target};
@@ -72,7 +73,7 @@ impl Membership {
             self.check(joined.error_code)?;
             (self.member_id, self.generation) = (joined.member_id, joined.generation_id);
             let members = joined.members.into_iter().map(|member| (member.member_id, member.metadata));
-            return Ok((joined.leader == self.member_id).then(|| members.collect()));
+            return Ok((joined.leader == self.member_id).then(|| members.collect_by_insert()));
         }
     }
 

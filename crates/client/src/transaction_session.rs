@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use crate::{
@@ -181,7 +182,8 @@ impl TransactionSession {
             Phase::Aborting(_) => {}
         }
         self.producer.abort_transaction().await?;
-        let mut starts: BTreeMap<_, _> = self.consumer.positions().into_iter().map(|(partition, at)| (partition, at.offset)).collect();
+        let mut starts: BTreeMap<_, _> =
+            self.consumer.positions().into_iter().map(|(partition, at)| (partition, at.offset)).collect_by_insert();
         starts.extend(self.first_offsets.clone());
         let partitions: Vec<TopicPartition> = starts.keys().cloned().collect();
         let committed = if partitions.is_empty() { BTreeMap::new() } else { self.consumer.committed(&partitions).await? };

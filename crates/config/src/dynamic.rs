@@ -15,6 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use crate::broker;
 use crate::broker_config::{Fault, cordons_everything, relation_faults};
 use crate::option::{Kind, OptionRow, Update};
@@ -436,11 +438,11 @@ impl Operation {
         let before = settings.get(name).map(String::as_str).or(default).unwrap_or_default();
         let joined = match self {
             Self::Subtract(_) => {
-                let gone: BTreeSet<&str> = elements(text).collect();
+                let gone: BTreeSet<&str> = elements(text).collect_by_insert();
                 elements(before).filter(|element| !gone.contains(element)).collect::<Vec<_>>().join(",")
             }
             Self::Set(_) | Self::Delete | Self::Append(_) => {
-                let mut known: BTreeSet<&str> = elements(before).collect();
+                let mut known: BTreeSet<&str> = elements(before).collect_by_insert();
                 let new = elements(text).filter(|element| known.insert(element));
                 let all: Vec<&str> = elements(before).chain(new).collect();
                 all.join(",")

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use crate::dynamic::LISTENER_PREFIX;
 use crate::properties::Properties;
 use crate::security::{self, ALLOW_EVERYONE, DEFAULT_TRUST_STORE, SUPER_USERS};
@@ -62,7 +64,10 @@ impl Names {
         let in_variables = variables.iter().filter(|(variable, _)| is_list(variable)).map(|(_, value)| value.as_str());
         let lists = LISTENER_LISTS.iter().filter_map(|list| properties.get(list)).chain(in_variables);
         Self {
-            listeners: lists.flat_map(|list| list.split(',')).filter_map(|it| Some(it.split(':').next()?.trim().to_lowercase())).collect(),
+            listeners: lists
+                .flat_map(|list| list.split(','))
+                .filter_map(|it| Some(it.split(':').next()?.trim().to_lowercase()))
+                .collect_by_insert(),
         }
     }
 

@@ -13,6 +13,8 @@
 
 use std::collections::BTreeMap;
 
+use milena_support::CollectByInsert;
+
 use crate::encoding;
 
 /// Keys and values as they stand in a file, without meaning.
@@ -78,7 +80,7 @@ impl Properties {
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Properties {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        Self { values: pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect() }
+        Self { values: pairs.into_iter().map(|(key, value)| (key.into(), value.into())).collect_by_insert() }
     }
 }
 

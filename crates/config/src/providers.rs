@@ -11,6 +11,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use milena_support::CollectByInsert;
 use regex::{Regex, RegexBuilder};
 
 pub use self::secrets::{Secrets, redact};
@@ -101,9 +102,9 @@ pub fn resolve_all(options: &mut BTreeMap<String, String>, host: &dyn Host) -> R
 impl Providers {
     /// Reads the declarations among `options`. An unusable provider fails when a placeholder names it, or in [`Providers::check`].
     pub fn new<'a>(options: impl IntoIterator<Item = (&'a str, &'a str)>, host: &dyn Host) -> Self {
-        let options: BTreeMap<&str, &str> = options.into_iter().filter(|(name, _)| is_declaration(name)).collect();
+        let options: BTreeMap<&str, &str> = options.into_iter().filter(|(name, _)| is_declaration(name)).collect_by_insert();
         let names = property::list(options.get(OPTION).copied().unwrap_or_default());
-        Self(names.map(|name| (name.to_owned(), Provider::new(name, &options, host))).collect())
+        Self(names.map(|name| (name.to_owned(), Provider::new(name, &options, host))).collect_by_insert())
     }
 
     /// Fails if any declared provider is unusable.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use crate::topic;
 use crate::topic_config::Overrides;
 
@@ -32,7 +34,7 @@ impl ThrottledReplicas {
             let (partition, broker) = text.trim().split_once(':')?;
             Some((partition.parse().ok()?, broker.parse().ok()?))
         };
-        Self { all: text == "*", listed: text.split(',').filter_map(pair).collect() }
+        Self { all: text == "*", listed: text.split(',').filter_map(pair).collect_by_insert() }
     }
 
     pub fn contains(&self, partition: i32, broker: i32) -> bool {

@@ -5,6 +5,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use milena_connect_api::{Json, Result, json};
+use milena_support::CollectByInsert;
 
 use crate::format::cell::{Cell, Row};
 use crate::format::malformed;
@@ -24,7 +25,12 @@ pub(crate) fn of(metadata: &Metadata) -> Result<Row> {
 }
 
 pub(crate) fn properties(defaults: &Row) -> Properties {
-    defaults.cells().iter().filter(|(_, cell)| *cell != Cell::Null).map(|(id, cell)| (format!("{PREFIX}{id}"), print(cell))).collect()
+    defaults
+        .cells()
+        .iter()
+        .filter(|(_, cell)| *cell != Cell::Null)
+        .map(|(id, cell)| (format!("{PREFIX}{id}"), print(cell)))
+        .collect_by_insert()
 }
 
 fn print(cell: &Cell) -> String {

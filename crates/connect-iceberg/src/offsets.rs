@@ -11,6 +11,7 @@ use std::fmt;
 
 use milena_connect_api::support::{Assignment, stable_hash};
 use milena_connect_api::{Error, Result, TopicPartition};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::TableName;
@@ -317,7 +318,7 @@ impl Note {
             let (table, uuid) = (hash()?, hash()?);
             Some((table, (uuid, parts.next()?.parse().ok()?)))
         };
-        Self { tables: text.split(',').filter_map(entry).collect() }
+        Self { tables: text.split(',').filter_map(entry).collect_by_insert() }
     }
 
     /// Leaves out the earlier tables of the connector, beyond `limit` entries.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_connect_api::support::ForeignOption;
 use milena_connect_api::support::Placeholder;
 use milena_connect_api::{Config, Error, Key, Kind, Problem, Properties, Result};
+use milena_support::{ByInsert, CollectByInsert};
 use regex::Regex;
 
 use crate::catalog::{self, TableName};
@@ -232,7 +233,7 @@ fn stated_types(config: &Config) -> Checked<Stated> {
         let kind = crate::format::schema::Kind::parse_name(&name.to_lowercase());
         Ok((path, kind.ok_or_else(|| Problem::new(&option, config.invalid(&option, expected)))?))
     };
-    section(config, COLUMN).into_iter().map(parse).collect()
+    section(config, COLUMN).into_iter().map(parse).collect::<Checked<Vec<_>>>().map(ByInsert::by_insert)
 }
 
 fn per_table(config: &Config, defaults: &TableSettings) -> Checked<BTreeMap<TableName, TableSettings>> {
@@ -322,7 +323,7 @@ fn catalog_properties(config: &Config, routing: &Routing) -> Checked<Properties>
 /// The options that start with `prefix` and are set, without it.
 fn section(config: &Config, prefix: &str) -> Properties {
     let section = config.section(prefix);
-    section.iter().filter_map(|(name, _)| Some((name.to_owned(), section.get(name)?.to_owned()))).collect()
+    section.iter().filter_map(|(name, _)| Some((name.to_owned(), section.get(name)?.to_owned()))).collect_by_insert()
 }
 
 fn names(config: &Config, option: &str) -> Vec<String> {

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashMap};
 
 use milena_connect_api::{Error, Result};
+use milena_support::ByInsert;
 
 use crate::catalog::Table;
 use crate::format::cell::{Cell, Row};
@@ -48,7 +49,7 @@ impl<'a> PositionDeletes<'a> {
         for entry in contents.of(Content::PositionDeletes) {
             let only = entry.file.metrics.bounds(FILE_PATH_ID).filter(|(lower, upper)| lower == upper);
             let only = only.map(|(path, _)| String::from_utf8_lossy(path).into_owned()).or(entry.file.referenced_data_file.clone());
-            let mut paths = BTreeSet::from_iter(only);
+            let mut paths = BTreeSet::by_insert(only);
             if paths.is_empty() {
                 visit_positions(table, &entry.file, |path, _| paths.extend([String::from_utf8_lossy(path).into_owned()])).await?;
             }
@@ -134,7 +135,7 @@ pub(crate) async fn look_up(table: &Table, keys: &[i32], wanted: &[Row]) -> Resu
     let mut found = HashMap::new();
     // An equality delete with a later number would have removed the latest row, and all earlier ones too.
     let mut files = [contents.of(Content::EqualityDeletes), contents.of(Content::Data)].concat();
-    files.retain(|entry| !entry.file.is_delete() || BTreeSet::from_iter(&entry.file.equality_ids) == BTreeSet::from_iter(keys));
+    files.retain(|entry| !entry.file.is_delete() || BTreeSet::by_insert(&entry.file.equality_ids) == BTreeSet::by_insert(keys));
     files.retain(|entry| !entry.file.is_delete() || entry.file.partition.is_empty());
     files.sort_by_key(|entry| (entry.number(), !entry.file.is_delete()));
     for entry in files.into_iter().rev() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_connect_api::support::wall_clock_ms;
 use milena_connect_api::{Error, Result};
+use milena_support::{ByInsert, CollectByInsert};
 
 use crate::catalog::{Catalog, Outcome, Table};
 use crate::format::manifest::{self, Content, DataFile, Entry, Manifest, Status, Target};
@@ -126,19 +127,19 @@ impl Draft {
         if now - self.oldest_file_ms > MAX_FILE_AGE_MS {
             return Err(Error::retriable("the uncommitted files are so old that they may have been removed as orphans"));
         }
-        let properties = Properties::from_iter(offsets.map(|offsets| (offsets::PROPERTY.to_owned(), offsets)));
+        let properties = Properties::by_insert(offsets.map(|offsets| (offsets::PROPERTY.to_owned(), offsets)));
         let snapshot = Snapshot {
             snapshot_id: self.id,
             parent_snapshot_id: table.metadata.head_id(),
             sequence_number: table.metadata.last_sequence_number + 1,
             timestamp_ms: now.max(table.metadata.last_updated_ms),
             manifest_list: naming::manifest_file(&table.metadata),
-            summary: self.summary(table.metadata.head()).into_iter().chain(properties.clone()).collect(),
+            summary: self.summary(table.metadata.head()).into_iter().chain(properties.clone()).collect_by_insert(),
             schema_id: Some(self.schema.as_ref().map_or(table.metadata.schema.id, |schema| table.metadata.schema_id_for(schema))),
         };
         let manifests = Vec::from_iter(self.manifests.iter().cloned().chain(kept.into_iter().filter(|manifest| manifest.live_files() > 0)));
         table.storage.write(&snapshot.manifest_list, manifest::write_list(&snapshot, &manifests)?).await?;
-        let properties = properties.into_iter().chain(self.properties.clone()).collect();
+        let properties = properties.into_iter().chain(self.properties.clone()).collect_by_insert();
         let update = match self.schema.clone() {
             Some(schema) => Update::Migration(schema, snapshot, properties),
             None => Update::Snapshot(snapshot, properties),
@@ -155,7 +156,7 @@ impl Draft {
     }
 
     fn summary(&self, parent: Option<&Snapshot>) -> Properties {
-        let mut summary = Properties::from([("operation".to_owned(), self.operation.to_owned())]);
+        let mut summary = Properties::by_insert([("operation".to_owned(), self.operation.to_owned())]);
         for (([total, added_name, removed_name], _), (added, removed)) in TOTALS.iter().zip(self.changes) {
             let before = parent.map_or(Some(0), |parent| parent.summary.get(*total)?.parse::<i64>().ok());
             let after = before.map(|before| before.saturating_add(added - removed)).filter(|after| *after >= 0);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use milena_connect_api::{Config, Error, Properties, Result};
 use milena_connect_s3::shared::{self, Bucket};
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 use object_store::Error::{AlreadyExists, NotFound, Precondition};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -65,7 +65,7 @@ pub(crate) fn split(uri: &str) -> Result<(Option<&str>, &str)> {
 
 /// The options of the S3 sink for `bucket`.
 pub(crate) fn bucket_config(properties: &Properties, bucket: &str) -> Result<Config> {
-    let mut options = Properties::from([("s3.bucket.name".to_owned(), bucket.to_owned())]);
+    let mut options = Properties::by_insert([("s3.bucket.name".to_owned(), bucket.to_owned())]);
     for (theirs, ours) in S3_OPTIONS {
         options.extend(properties.get(theirs).map(|value| (ours.to_owned(), value.clone())));
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use milena_connect_api::support::{Assignment, RepairMark, SourceMetrics};
 use milena_connect_api::{Error, ErrorKind, Feedback, FlushReason, Result, Sink, SinkOffsets, SinkRecord, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use crate::catalog::{self, TableName};
@@ -260,7 +261,11 @@ impl Sink for Task {
             self.writers.values().for_each(|writer| writer.note(source));
             source.note.limit(MAX_TABLES);
         }
-        Ok(consumed.iter().filter(|(partition, _)| !self.has_pending(partition)).map(|(partition, at)| (partition.clone(), *at)).collect())
+        Ok(consumed
+            .iter()
+            .filter(|(partition, _)| !self.has_pending(partition))
+            .map(|(partition, at)| (partition.clone(), *at))
+            .collect_by_insert())
     }
 
     fn note(&self, partition: &TopicPartition) -> Option<String> {

@@ -12,6 +12,7 @@ use milena_connect_api::support::wall_clock_ms;
 use milena_connect_api::{
     Config, Error, Feedback, FlushReason, Key, Kind, Result, Sink, SinkOffsets, SinkRecord, TopicPartition, Uuid, Value,
 };
+use milena_support::CollectByInsert;
 
 use super::Dialect;
 use super::format::{Content, Format, NULLS};
@@ -111,7 +112,7 @@ impl Sink for Task {
             let held = [self.open.get(partition).map(|batch| batch.first_offset), self.overlaps.get(partition).map(|it| it.first_offset)];
             (partition.clone(), held.into_iter().flatten().fold(*next, i64::min))
         };
-        Ok(consumed.iter().map(stored).collect())
+        Ok(consumed.iter().map(stored).collect_by_insert())
     }
 
     async fn close(&mut self, partitions: &[TopicPartition]) -> Result<()> {

@@ -9,6 +9,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use milena_http::prometheus::CONTENT_TYPE;
+use milena_support::ByInsert;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
@@ -116,7 +117,7 @@ pub(crate) async fn given_up(shared: &Shared) -> Error {
 
 pub(crate) async fn bind(url: Option<String>) -> Result<Option<Listeners>> {
     let Some(url) = url else { return Ok(None) };
-    Listeners::bind(&Config::new(Properties::from([("listeners".to_owned(), url)]), &[])).await.map(Some)
+    Listeners::bind(&Config::new(Properties::by_insert([("listeners".to_owned(), url)]), &[])).await.map(Some)
 }
 
 /// Serves `/health` and `/metrics`.

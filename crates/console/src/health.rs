@@ -8,6 +8,7 @@ use milena_admin::health::{Health, RegistryHealth, Status, assess, poll, registr
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, TopicDescription};
 use milena_schema::client::RegistryClient;
+use milena_support::CollectByInsert;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -136,14 +137,14 @@ async fn run(session: Weak<Session>) {
     let mut registries = Registries::default();
     while let Some(session) = session.upgrade().filter(|session| !session.health.stop_if_idle()) {
         let view = poll(&session.health.admin).await;
-        let unreachable = view.brokers().filter(|(_, broker)| broker.contact.has_failed()).map(|(node, _)| node.id).collect();
+        let unreachable = view.brokers().filter(|(_, broker)| broker.contact.has_failed()).map(|(node, _)| node.id).collect_by_insert();
         let mut health = assess(&view);
         // As in `cluster status`: a broker that is down would delay the search for registries, and is a problem already.
         if health.status == Status::Healthy {
             health.add_registries(&registries.check(&session).await);
         }
         let moving = view.partitions().filter(|(_, partition)| partition.is_reassigning());
-        let adding = moving.map(|(topic, it)| (TopicPartition::new(topic.name.as_str(), it.index), it.adding.clone())).collect();
+        let adding = moving.map(|(topic, it)| (TopicPartition::new(topic.name.as_str(), it.index), it.adding.clone())).collect_by_insert();
         session.health.sample.send_replace(Some(Arc::new(Sample { health, unreachable, adding })));
         let partitions = u32::try_from(view.partitions().count()).unwrap_or(u32::MAX);
         drop((session, view));

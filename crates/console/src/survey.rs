@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, LogDir, OffsetSpec, PartitionDescription, TopicDescription};
+use milena_support::CollectByInsert;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -196,7 +197,7 @@ pub(crate) fn online(topic: &TopicDescription) -> Vec<TopicPartition> {
 pub(crate) async fn offsets(admin: &Admin, topics: &[TopicDescription], spec: OffsetSpec) -> Result<BTreeMap<TopicPartition, i64>> {
     let partitions: Vec<TopicPartition> = topics.iter().flat_map(online).collect();
     let listed = admin.list_offsets(&partitions, spec).await?;
-    Ok(listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()??.offset))).collect())
+    Ok(listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.ok()??.offset))).collect_by_insert())
 }
 
 /// `None` unless every partition of `topic` has an offset.

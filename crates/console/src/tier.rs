@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_admin::storage::{StorageRequest, call};
 use milena_client::admin::{Admin, ConfigResource, TopicDescription};
+use milena_support::ByInsert;
 
 use crate::failure::only;
 
@@ -21,7 +22,7 @@ pub(crate) async fn is_tiered(admin: &Admin, topic: &str) -> bool {
 pub(crate) async fn stored_bytes(admin: &Admin, topic: &TopicDescription) -> Option<u64> {
     let collect = async {
         let mut sizes = BTreeMap::new();
-        for leader in topic.partitions.iter().map(|partition| partition.leader).collect::<Option<BTreeSet<i32>>>()? {
+        for leader in topic.partitions.iter().map(|partition| partition.leader).collect::<Option<Vec<_>>>().map(BTreeSet::by_insert)? {
             let report = call(admin, leader, &StorageRequest::DescribeTier).await.ok()?.tier?;
             sizes.extend(report.partitions.into_iter().filter(|it| it.topic == topic.name).map(|it| (it.partition, it.stored_bytes)));
         }

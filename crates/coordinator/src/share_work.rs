@@ -10,6 +10,7 @@ use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_node::runtime::refusal::Refusal;
 use milena_protocol::ErrorCode;
 use milena_storage::replica::Replicas;
+use milena_support::CollectByInsert;
 
 use super::Coordinator;
 use super::queues::sessions::TopicPartition;
@@ -68,7 +69,7 @@ impl Coordinator {
             let error = self.call_share_state(replicas, &key, &operation.into()).await.err()?;
             (!keeps_later_state || error != ErrorCode::FencedStateEpoch).then_some(((topic, partition), error))
         });
-        let failures: Failures = join_all(results).await.into_iter().flatten().collect();
+        let failures: Failures = join_all(results).await.into_iter().flatten().collect_by_insert();
         for (topic, index) in failures.keys() {
             work.delete.remove(topic);
             if is_new_to_group(&work, *topic) {

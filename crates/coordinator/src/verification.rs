@@ -20,6 +20,7 @@ use milena_protocol::messages::add_partitions_to_txn_request::{
 };
 use milena_protocol::messages::add_partitions_to_txn_response::{AddPartitionsToTxnResponse, AddPartitionsToTxnResult};
 use milena_storage::replica::Replicas;
+use milena_support::CollectByInsert;
 
 use super::batcher::Call;
 use super::transactions::{code_of, duration, feature_level, retry_limit, transaction_code};
@@ -47,8 +48,9 @@ impl Enlisted {
     }
 
     fn except(partitions: Partitions, code: ErrorCode, others: ErrorCode) -> Self {
-        let codes = partitions.into_iter().map(|(topic, indexes)| (topic, indexes.into_iter().map(|index| (index, code)).collect()));
-        Self { exceptions: codes.collect(), others }
+        let codes =
+            partitions.into_iter().map(|(topic, indexes)| (topic, indexes.into_iter().map(|index| (index, code)).collect_by_insert()));
+        Self { exceptions: codes.collect_by_insert(), others }
     }
 
     pub fn code(&self, topic: &str, index: PartitionIndex) -> ErrorCode {
@@ -186,10 +188,10 @@ impl Call for RemoteVerification {
             let topics = result.topic_results.into_iter().map(|topic| {
                 let code = |code| ErrorCode::from_i16(code).unwrap_or(ErrorCode::UnknownServerError);
                 let codes = topic.results_by_partition.iter().map(|it| (PartitionIndex(it.partition_index), code(it.partition_error_code)));
-                (Arc::from(topic.name.as_str()), codes.collect())
+                (Arc::from(topic.name.as_str()), codes.collect_by_insert())
             });
             // Not temporary, because every requested partition is listed.
-            Enlisted { exceptions: topics.collect(), others: ErrorCode::UnknownServerError }
+            Enlisted { exceptions: topics.collect_by_insert(), others: ErrorCode::UnknownServerError }
         };
         if response.error_code != 0 {
             tracing::warn!(error_code = response.error_code, "transaction_verification_refused");

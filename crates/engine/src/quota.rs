@@ -7,6 +7,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use milena_support::{ByInsert, CollectByInsert};
+
 use crate::metadata::{Image, QuotaEntity, QuotaPart};
 use crate::types::Monotonic;
 
@@ -65,7 +67,7 @@ pub fn client_limit(image: &Image, kind: QuotaKind, user: &str, client_id: &str)
                 (None, None) => continue,
             };
             let parts = [(QuotaPart::User, user.clone()), (QuotaPart::ClientId, client)];
-            let entity: QuotaEntity = parts.into_iter().filter_map(|(part, name)| Some((part, name?))).collect();
+            let entity: QuotaEntity = parts.into_iter().filter_map(|(part, name)| Some((part, name?))).collect_by_insert();
             if let Some(limit) = stored(image, &entity, kind) {
                 return Some((limit, sharing));
             }
@@ -76,7 +78,7 @@ pub fn client_limit(image: &Image, kind: QuotaKind, user: &str, client_id: &str)
 
 /// The connection rate of an address: its own, or else the default one.
 pub fn connection_limit(image: &Image, address: IpAddr) -> Option<f64> {
-    let limit = |name| stored(image, &QuotaEntity::from([(QuotaPart::Ip, name)]), QuotaKind::Connection);
+    let limit = |name| stored(image, &QuotaEntity::by_insert([(QuotaPart::Ip, name)]), QuotaKind::Connection);
     let address = address.to_canonical();
     let name = match address {
         IpAddr::V4(_) => Some(address.to_string()),

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_protocol::hash::crc32c;
+use milena_support::CollectByInsert;
 use regex::{Regex, RegexBuilder};
 
 use crate::types::Monotonic;
@@ -112,7 +113,7 @@ impl Subscription {
         };
         let interval = settings.get("interval.ms").and_then(|text| text.trim().parse().ok()).map_or(INTERVAL, Duration::from_millis);
         let patterns = list("match").iter().map(|pair| compiled(pair)).collect();
-        Self { metrics: list("metrics").into_iter().collect(), interval, patterns }
+        Self { metrics: list("metrics").into_iter().collect_by_insert(), interval, patterns }
     }
 
     fn matches(&self, client: &Client) -> bool {

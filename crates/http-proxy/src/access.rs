@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use milena_client::admin::AclOperation;
 use milena_gateway::{Permissions, ResourceKind};
-use milena_support::Limiter;
+use milena_support::{CollectByInsert, Limiter};
 
 use crate::callers::Clients;
 use crate::failure::{Code, Result};
@@ -26,7 +26,7 @@ impl Access {
     }
 
     pub(crate) async fn require_topic(&self, clients: &Clients, operation: AclOperation, topic: &str) -> Result<()> {
-        if self.granted((ResourceKind::Topic, operation), [topic.to_owned()].into()).await?.contains(topic) {
+        if self.granted((ResourceKind::Topic, operation), [topic.to_owned()].into_iter().collect_by_insert()).await?.contains(topic) {
             return Ok(());
         }
         // If the brokers refuse the user from the proxy's address too, they do so themselves, and record it in the audit log.
@@ -36,7 +36,7 @@ impl Access {
     }
 
     pub(crate) async fn require_group(&self, clients: &Clients, group: &str) -> Result<()> {
-        let granted = self.granted((ResourceKind::Group, AclOperation::Read), [group.to_owned()].into()).await?;
+        let granted = self.granted((ResourceKind::Group, AclOperation::Read), [group.to_owned()].into_iter().collect_by_insert()).await?;
         if granted.contains(group) { Ok(()) } else { self.refuse(clients, AclOperation::Read, "group", group) }
     }
 

@@ -3,6 +3,7 @@
 use milena_client::TopicPartition;
 use milena_client::admin::{AclOperation, Admin, ConfigResource, OffsetSpec, PartitionDescription, TopicDescription};
 use milena_gateway::ResourceKind;
+use milena_support::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 use crate::failure::{Code, Failure, Result};
@@ -21,7 +22,8 @@ pub(crate) async fn describe(description: Description, call: &Call) -> Result<Re
         Description::Topics => {
             let names: Vec<String> =
                 admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect();
-            let visible = call.access.granted((ResourceKind::Topic, AclOperation::Describe), names.iter().cloned().collect()).await?;
+            let visible =
+                call.access.granted((ResourceKind::Topic, AclOperation::Describe), names.iter().cloned().collect_by_insert()).await?;
             names.into_iter().filter(|name| visible.contains(name)).collect()
         }
         Description::Topic => {

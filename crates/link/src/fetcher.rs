@@ -31,6 +31,7 @@ use milena_storage::replica::partition::Partition;
 use milena_storage::replica::partition::following::Response;
 use milena_storage::replica::partition::linked::LinkReadiness;
 use milena_storage::replica::partition::turn::Turns;
+use milena_support::CollectByInsert;
 
 use super::copier::Shared;
 use super::lookup::{EARLIEST, Probe, find_replaced, list_offsets};
@@ -266,7 +267,7 @@ impl Fetcher {
         let limit = i32::try_from(rate).ok().filter(|rate| *rate > 0).unwrap_or(i32::MAX);
         request.max_wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
         (request.min_bytes, request.max_bytes) = (1, config.fetch_response_max_bytes.min(limit));
-        (request, names.into_iter().map(|(own, theirs)| (theirs, own)).collect())
+        (request, names.into_iter().map(|(own, theirs)| (theirs, own)).collect_by_insert())
     }
 
     /// Returns the partitions whose fetch offset was out of range, with their positions.

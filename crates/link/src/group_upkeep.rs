@@ -47,7 +47,7 @@ impl Driver {
     pub(crate) async fn groups_left_behind(&mut self, link: &Link, survey: &Survey) -> Vec<Finding> {
         let Ok(selection) = pattern(&link.spec.groups) else { return Vec::new() };
         let (image, statuses) = (self.node.image(), survey.statuses(link));
-        let topics = statuses.iter().map(|status| status.topic.clone()).collect();
+        let topics = statuses.iter().map(|status| status.topic.clone()).collect_by_insert();
         let ends: BTreeMap<(&str, i32), i64> =
             statuses.iter().filter_map(|it| Some(((it.topic.as_str(), it.partition), it.copy_end?))).collect_by_insert();
         let within_copy = |source: SourceOffset| {

@@ -95,12 +95,13 @@ impl Driver {
             Err(problem) => return vec![problem.finding(FindingKind::Groups, "groups")],
         };
         let is_final = link.state == LinkState::Frozen;
-        let names = self.node.image().linked_topics(&link.name).iter().map(|linked| linked.topic.name.to_string()).collect();
+        let names = self.node.image().linked_topics(&link.name).iter().map(|linked| linked.topic.name.to_string()).collect_by_insert();
         let wanted = Wanted { groups: &selection, topics: &names, is_final };
         let read = self.source().on_each(|_, connection| read_groups(connection, wanted)).await;
         let image = self.node.image();
         let (topics, held_before) = (image.linked_topics(&link.name), image.held_groups(&link.name));
-        let topics = topics.iter().filter(|linked| view.original(linked).is_ok()).map(|linked| (&*linked.topic.name, linked)).collect();
+        let topics =
+            topics.iter().filter(|linked| view.original(linked).is_ok()).map(|linked| (&*linked.topic.name, linked)).collect_by_insert();
         let (mut plan, mut groups) = (Plan::default(), Vec::new());
         for result in read {
             match result {
@@ -141,7 +142,7 @@ impl Driver {
         self.groups.is_settled = plan.incomplete.is_empty() && plan.findings.iter().all(|finding| !finding.kind.is_temporary());
         if self.groups.is_settled {
             self.memory.groups = Some(Check::of(began_at, &plan.findings, FindingKind::Groups));
-            self.groups.settled_topics = topics.values().map(|linked| linked.topic.id.0).collect();
+            self.groups.settled_topics = topics.values().map(|linked| linked.topic.id.0).collect_by_insert();
         }
         if !is_final && plan.held != held_before {
             let held = self.step(link, LinkStep::HoldGroups(plan.held)).await;

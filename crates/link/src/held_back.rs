@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use milena_engine::types::Monotonic;
+use milena_support::CollectByInsert;
 
 use super::nodes::GroupCopy;
 use super::survey::Survey;
@@ -55,7 +56,7 @@ impl HeldBack {
         // The same holds for a partition in which the group has committed for the first time.
         let place = |offset: &super::nodes::OffsetCopy| (offset.topic_id, offset.partition);
         for (_, later) in readings.iter().skip(1) {
-            let known: BTreeSet<_> = admitted.offsets.iter().map(place).collect();
+            let known: BTreeSet<_> = admitted.offsets.iter().map(place).collect_by_insert();
             admitted.offsets.extend(later.offsets.iter().filter(|offset| !known.contains(&place(offset))).cloned());
         }
         admitted.offsets.sort_by_key(place);

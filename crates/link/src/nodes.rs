@@ -15,7 +15,7 @@ use milena_node::runtime::peer::Peer;
 use milena_protocol::RawTaggedField;
 use milena_protocol::extensions;
 use milena_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 use serde::{Deserialize, Serialize};
 
 use super::Environment;
@@ -140,7 +140,8 @@ impl Nodes {
 
     /// Sends `action` to every broker that is not fenced.
     pub(crate) async fn call_all(&mut self, link: &Link, action: &Action) -> BTreeMap<BrokerId, NodeResponse> {
-        let actions = self.node.image().brokers().filter(|broker| !broker.fenced).map(|broker| (broker.id, action.clone())).collect();
+        let actions =
+            self.node.image().brokers().filter(|broker| !broker.fenced).map(|broker| (broker.id, action.clone())).collect_by_insert();
         self.call(link, actions).await
     }
 
@@ -149,7 +150,7 @@ impl Nodes {
         if self.node.image().topic(topic).is_some() {
             return Ok(());
         }
-        let responses = self.call(link, BTreeMap::from([(self.node.id(), Action::CreateTopic(topic.to_owned()))])).await;
+        let responses = self.call(link, BTreeMap::by_insert([(self.node.id(), Action::CreateTopic(topic.to_owned()))])).await;
         responses.into_values().try_for_each(|response| response.map(drop))
     }
 
@@ -171,7 +172,7 @@ impl Nodes {
                 batches.entry(leader).or_default().push(item);
             }
         }
-        let responses = self.call(link, batches.into_iter().map(|(leader, batch)| (leader, action(batch))).collect()).await;
+        let responses = self.call(link, batches.into_iter().map(|(leader, batch)| (leader, action(batch))).collect_by_insert()).await;
         for (keys, response) in keys.into_values().zip(responses.into_values()) {
             match response {
                 Ok(reply) => results.extend(keys.into_iter().zip(reply.imported)),

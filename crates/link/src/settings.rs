@@ -221,7 +221,7 @@ impl Driver {
             let needed = options.filter(|option| option.is_relevant() || option.name == MIN_INSYNC_REPLICAS);
             (result.resource_name, check(result.error_code).map(|()| needed.collect()))
         });
-        Ok(results.collect())
+        Ok(results.collect_by_insert())
     }
 
     /// Copies ACLs, quotas and group options, and returns what is left out.

@@ -26,7 +26,7 @@ use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::{ApiKey, ErrorCode};
 use milena_reports::link::SourceSettings;
 use milena_security::tls::Expiry;
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 
 /// A Milena source tells this client when its records arrived.
 pub const CLIENT_ID: &str = "milena-link";
@@ -165,7 +165,10 @@ impl Source {
         let invalid = |error: &dyn ToString| SourceError::Settings(error.to_string());
         let bootstrap = settings.bootstrap_servers.split(',').map(parse_address).collect::<Result<Vec<_>, _>>()?;
         let files = settings.files.into_iter().map(|(path, bytes)| Ok((PathBuf::from(path), STANDARD.decode(bytes)?)));
-        let files = files.collect::<Result<_, base64::DecodeError>>().map_err(|_| invalid(&"a file is not in base64"))?;
+        let files = files
+            .collect::<Result<Vec<_>, base64::DecodeError>>()
+            .map(ByInsert::by_insert)
+            .map_err(|_| invalid(&"a file is not in base64"))?;
         let dialer = node.cluster.security.to_other_cluster(settings.options, files).await.map_err(|error| invalid(&error))?;
         let resolver = node.cluster.controller.resolver().clone();
         Ok(Self {
@@ -213,7 +216,7 @@ impl Source {
             let connection = self.connection_to(address.clone());
             self.brokers.entry(*id).or_insert(connection);
         }
-        Ok(View { cluster_id: response.cluster_id.unwrap_or_default(), brokers, topics: topics.collect() })
+        Ok(View { cluster_id: response.cluster_id.unwrap_or_default(), brokers, topics: topics.collect_by_insert() })
     }
 
     /// Makes the next request for metadata go to another broker.
@@ -341,7 +344,7 @@ impl Connection {
         let mut peer = Peer::new(self.resolver.clone(), self.dialer.with_sasl_version(None), self.address.clone(), CLIENT_ID);
         let offered = peer.call(&ApiVersionsRequest::default(), 0, CONNECT_TIMEOUT).await.map_err(failed)?;
         check(offered.error_code)?;
-        let versions = Versions(offered.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect());
+        let versions = Versions(offered.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect_by_insert());
         if self.dialer.logs_in_to_other_cluster() {
             let version = versions.highest(ApiKey::SaslAuthenticate, &(0..=2))?;
             peer = Peer::new(self.resolver.clone(), self.dialer.with_sasl_version(Some(version)), self.address.clone(), CLIENT_ID);

@@ -8,6 +8,7 @@ use milena_engine::link::readiness::{self, BelowMinIsr, Obstacle, Pair};
 use milena_engine::metadata::links::{CopiedState, Link, LinkState, LinkedTopic};
 use milena_engine::types::{Monotonic, Offset, PartitionIndex};
 use milena_reports::link::{Finding, FindingKind, PartitionStatus};
+use milena_support::CollectByInsert;
 
 use super::driver::{Depth, Driver};
 use super::lookup::{LATEST, Place, list_offsets};
@@ -346,7 +347,7 @@ impl Survey {
     /// The producers that have written transactions to the copies. `None` if a broker has not reported them.
     pub(crate) fn transactional_producers(&self) -> Option<BTreeSet<i64>> {
         let lists = self.partitions.values().map(|compared| compared.copy.as_ref()?.transactional_producers.as_ref());
-        Some(lists.collect::<Option<Vec<_>>>()?.into_iter().flatten().copied().collect())
+        Some(lists.collect::<Option<Vec<_>>>()?.into_iter().flatten().copied().collect_by_insert())
     }
 
     /// -1 if no copy has a transaction marker.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, LogDir};
 use milena_client::{Error, ErrorCode, ErrorKind, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::task::JoinSet;
 
 /// Moves leave a twentieth of each disk free, and at most this much: twice the largest default reserve of a broker.
@@ -50,7 +51,7 @@ impl Storage {
             room: online.iter().filter(|directory| !directory.cordoned).filter_map(room).min(),
             cordoned: online.iter().all(|directory| directory.cordoned),
             offline_directories: offline.into_iter().map(|directory| directory.path).collect(),
-            sizes: replicas.map(|replica| (replica.partition.clone(), u64::try_from(replica.size).unwrap_or(0))).collect(),
+            sizes: replicas.map(|replica| (replica.partition.clone(), u64::try_from(replica.size).unwrap_or(0))).collect_by_insert(),
         }
     }
 }

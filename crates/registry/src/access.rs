@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use milena_client::admin::AclOperation;
 use milena_gateway::{Permissions, ResourceKind};
+use milena_support::CollectByInsert;
 
 use crate::certificate_login::Grants;
 use crate::failure::{Code, Failure, Result};
@@ -71,7 +72,7 @@ impl Session {
     /// Those of `scopes` on whose topic the user has `operation`.
     pub(crate) async fn allowed(&self, operation: AclOperation, scopes: &[String]) -> Result<HashSet<String>> {
         let topics: Vec<Topics> = scopes.iter().map(|scope| Topics::of(scope, &self.registry_topic)).collect();
-        let granted = self.granted(operation, topics.iter().flat_map(Topics::to_ask).collect()).await?;
+        let granted = self.granted(operation, topics.iter().flat_map(Topics::to_ask).collect_by_insert()).await?;
         Ok(scopes.iter().zip(topics).filter(|(_, topics)| topics.are_allowed(&granted)).map(|(scope, _)| scope.clone()).collect())
     }
 

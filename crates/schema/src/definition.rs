@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use md5::{Digest, Md5};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -172,9 +173,10 @@ impl Metadata {
 
 fn hash_rule(rule: &Value, hash: &mut Md5) {
     let text = |name: &str, default: &'static str| rule[name].as_str().unwrap_or(default);
-    let tags: BTreeSet<&str> = rule["tags"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let tags: BTreeSet<&str> = rule["tags"].as_array().into_iter().flatten().filter_map(Value::as_str).collect_by_insert();
     let parameters = rule["params"].as_object().into_iter().flatten();
-    let parameters: BTreeMap<&str, &str> = parameters.map(|(name, value)| (&**name, value.as_str().unwrap_or_default())).collect();
+    let parameters: BTreeMap<&str, &str> =
+        parameters.map(|(name, value)| (&**name, value.as_str().unwrap_or_default())).collect_by_insert();
     let head = [text("name", ""), text("doc", ""), text("kind", "TRANSFORM"), text("mode", "WRITEREAD"), text("type", "")];
     let tail = [text("expr", ""), text("onSuccess", ""), text("onFailure", "")];
     head.into_iter().chain(tags).chain(parameters.into_iter().flat_map(<[&str; 2]>::from)).chain(tail).for_each(|text| hash.update(text));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use std::{fmt, fs};
 
 use milena_config::property;
+use milena_support::CollectByInsert;
 
 /// The largest key store, JAAS file, key set or token.
 pub const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -146,6 +147,6 @@ impl Options {
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Options {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        Self(pairs.into_iter().map(|(name, value)| (name.into(), Secret::new(value))).collect())
+        Self(pairs.into_iter().map(|(name, value)| (name.into(), Secret::new(value))).collect_by_insert())
     }
 }

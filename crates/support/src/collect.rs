@@ -14,6 +14,17 @@ pub trait CollectByInsert: Iterator + Sized {
 
 impl<I: Iterator> CollectByInsert for I {}
 
+/// The counterpart of `from_iter`, and of `from` with an array, which compile a sort too.
+#[doc(hidden)]
+pub trait ByInsert<T>: Default + Extend<T> + FromIterator<T> {
+    /// Of several entries with equal keys, the last value stays.
+    fn by_insert(items: impl IntoIterator<Item = T>) -> Self {
+        items.into_iter().collect_by_insert()
+    }
+}
+
+impl<T, C: Default + Extend<T> + FromIterator<T>> ByInsert<T> for C {}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -25,5 +36,6 @@ mod tests {
         let entries = [(2, "first"), (1, "only"), (2, "last")];
         let inserted: BTreeMap<_, _> = entries.into_iter().collect_by_insert();
         assert_eq!(inserted, BTreeMap::from(entries));
+        assert_eq!(BTreeMap::by_insert(entries), inserted);
     }
 }

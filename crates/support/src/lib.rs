@@ -8,6 +8,6 @@ mod lock;
 
 pub use backoff::Backoff;
 pub use clock::wall_clock_ms;
-pub use collect::CollectByInsert;
+pub use collect::{ByInsert, CollectByInsert};
 pub use limiter::{Counts, Limiter};
 pub use lock::lock;

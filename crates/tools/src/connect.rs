@@ -9,6 +9,7 @@ use milena_client::admin::Admin;
 use milena_config::providers::{self, Secrets};
 use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_security::{ClientSecurity, SystemHost, apply_jvm_flags, read_file};
+use milena_support::CollectByInsert;
 use tokio::task::JoinSet;
 
 use crate::arguments::{join, pair};
@@ -134,7 +135,8 @@ impl Connection {
         // Not left to the parser, which would print a value that may be a secret.
         let pairs = context.client_options.iter().map(|text| pair(text).or_else(|_| usage("-X expects NAME=VALUE")));
         let pairs = pairs.collect::<Result<Vec<_>>>()?;
-        let given = properties.iter().chain(&pairs).map(|(name, value)| (name.clone(), context.option_value(name, value))).collect();
+        let given =
+            properties.iter().chain(&pairs).map(|(name, value)| (name.clone(), context.option_value(name, value))).collect_by_insert();
         if context.mode == Mode::Milena {
             let (file, given) = (profile::with_java_address(settings.0), profile::with_java_address(given));
             let typed = address.map(|(_, address)| address.as_str()).or(profile::address(&given));

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use milena_client::TopicPartition;
 use milena_config::encoding::{Comments, decode_with_comments};
+use milena_support::CollectByInsert;
 use serde_json::Value;
 
 use crate::context::Context;
@@ -42,7 +43,7 @@ pub(crate) fn properties(context: &mut Context, path: &Path) -> Result<BTreeMap<
     let mut notices = Vec::new();
     let properties = milena_config::sources::parse_file(&bytes(path)?, &mut notices).map_err(|error| invalid(path, error))?;
     notices.iter().for_each(|notice| context.warn(format!("{}: {notice}", path.display())));
-    Ok(properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    Ok(properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert())
 }
 
 /// Reads `{"version": 1, "LIST": [{...}, ...]}` and converts each element, whose known keys are `fields`.

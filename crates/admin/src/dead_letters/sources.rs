@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_client::admin::{Admin, ConfigResource, ConfigResourceType, Each};
 use milena_client::{ErrorCode, Result};
+use milena_support::CollectByInsert;
 
 /// The option of both share groups and sink connectors that names the dead-letter topic.
 pub const TOPIC_OPTION: &str = "errors.deadletterqueue.topic.name";
@@ -27,7 +28,7 @@ pub async fn configured_topics(admin: &Admin, groups: &[String]) -> Result<Each<
 /// The topics that a share group has state for; none if the group does not exist.
 pub async fn share_group_topics(admin: &Admin, group: &str) -> Result<BTreeSet<String>> {
     let offsets = unless_missing(admin.list_share_group_offsets(group).await)?;
-    Ok(offsets.keys().map(|partition| partition.topic().to_owned()).collect())
+    Ok(offsets.keys().map(|partition| partition.topic().to_owned()).collect_by_insert())
 }
 
 /// The topics that a consumer group is assigned or has offsets for; none if the group does not exist.
@@ -37,7 +38,7 @@ pub async fn consumer_group_topics(admin: &Admin, group: &str) -> Result<BTreeSe
     let members = unless_missing(admin.describe_group(group).await.map(|described| described.members))?;
     let committed = unless_missing(admin.list_group_offsets(group).await)?;
     let partitions = members.iter().flat_map(|member| &member.assignment).chain(committed.keys());
-    Ok(partitions.map(|partition| partition.topic().to_owned()).collect())
+    Ok(partitions.map(|partition| partition.topic().to_owned()).collect_by_insert())
 }
 
 fn unless_missing<T: Default>(result: Result<T>) -> Result<T> {

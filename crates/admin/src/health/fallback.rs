@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, ConfigResource, LogDir, QuorumDescription, QuorumReplica};
 use milena_client::{ErrorCode, ErrorKind, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::time::timeout;
 
 use super::collect::gap_of;
@@ -31,7 +32,7 @@ impl Stored {
     pub(super) fn new<'a>(brokers: impl Iterator<Item = Option<&'a [LogDir]>> + Clone) -> Self {
         let replicas = brokers.clone().flatten().flatten().flat_map(|directory| &directory.replicas);
         Self {
-            topics: replicas.map(|replica| replica.partition.topic().to_owned()).collect(),
+            topics: replicas.map(|replica| replica.partition.topic().to_owned()).collect_by_insert(),
             is_complete: brokers.into_iter().all(|listed| listed.is_some_and(|listed| listed.iter().all(|it| it.error.is_none()))),
         }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_client::admin::{Admin, SurveyedGroup};
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::{GroupLag, backlogs};
 use crate::partitions::Offsets;
@@ -20,7 +21,7 @@ pub async fn survey(admin: &Admin, ids: &[String], timing: Option<Duration>) -> 
     }
     let lookup = async {
         let groups = admin.survey_groups(ids).await;
-        let logs = GroupLag::measure(admin, &Offsets::new(), groups.values().flat_map(topics_of).collect()).await?;
+        let logs = GroupLag::measure(admin, &Offsets::new(), groups.values().flat_map(topics_of).collect_by_insert()).await?;
         Ok::<_, milena_client::Error>((groups, logs))
     };
     let Ok(Ok((groups, logs))) = tokio::time::timeout(LIMIT, lookup).await else { return BTreeMap::new() };
@@ -33,7 +34,7 @@ pub async fn survey(admin: &Admin, ids: &[String], timing: Option<Duration>) -> 
         surveyed.insert(id, (group, lag));
     }
     if let Some(limit) = timing {
-        let places = BTreeSet::from_iter(surveyed.values().flat_map(|(_, lag)| lag.places_behind()));
+        let places = BTreeSet::by_insert(surveyed.values().flat_map(|(_, lag)| lag.places_behind()));
         let found = backlogs(admin, &Vec::from_iter(places), limit).await;
         surveyed.values_mut().for_each(|(_, lag)| lag.set_backlogs(&found));
     }
@@ -43,5 +44,5 @@ pub async fn survey(admin: &Admin, ids: &[String], timing: Option<Duration>) -> 
 /// The topics that a group has an offset in or is assigned.
 pub fn topics_of(group: &SurveyedGroup) -> BTreeSet<String> {
     let assigned = group.description.members.iter().flat_map(|member| &member.assignment);
-    assigned.chain(group.offsets.keys()).map(|partition| partition.topic().to_owned()).collect()
+    assigned.chain(group.offsets.keys()).map(|partition| partition.topic().to_owned()).collect_by_insert()
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use milena_client::admin::{Admin, GroupDescription, GroupMember};
 use milena_client::{ErrorCode, TopicPartition};
 pub use milena_reports::live_seek as wire;
+use milena_support::{ByInsert, CollectByInsert};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::destination::{Destination, Mismatch, Positions, check_skip, resolve};
@@ -89,7 +90,7 @@ pub async fn run(admin: &Admin, seek: &Seek, cancelled: impl Future<Output = ()>
     let broker = describe(admin, &seek.group).await?.coordinator.id;
     let coordinator = Coordinator { admin, broker, group: &seek.group, id: seek.id };
     let mut status = coordinator.open(Action::Begin(named(seek.destinations.keys())?)).await?;
-    let partitions = seek.destinations.keys().map(|partition| (partition.clone(), Move::default())).collect();
+    let partitions = seek.destinations.keys().map(|partition| (partition.clone(), Move::default())).collect_by_insert();
     let report = Report { partitions, removed: Vec::new(), problem: None };
     let mut run =
         Run { coordinator, seek, report, deadline: Instant::now() + seek.timeout, awaited_since: BTreeMap::new(), last_late: Vec::new() };
@@ -200,7 +201,7 @@ impl Run<'_> {
             }
             status = self.coordinator.call(Action::Poll).await.map_err(Problem::Coordinator)?;
         };
-        let positions = Positions::from_iter(released.into_iter().map(|(partition, offset)| (from_the_wire(partition), offset)));
+        let positions = Positions::by_insert(released.into_iter().map(|(partition, offset)| (from_the_wire(partition), offset)));
         for (partition, own) in &mut self.report.partitions {
             own.released = positions.get(partition).copied().flatten();
         }
@@ -211,7 +212,7 @@ impl Run<'_> {
     async fn wait(&mut self, members: Vec<Member>, in_transactions: Vec<Partition>) -> Result<(), Problem> {
         let now = Instant::now();
         let since = |member: &Member| (member.member_id.clone(), self.awaited_since.get(&member.member_id).copied().unwrap_or(now));
-        self.awaited_since = members.iter().map(since).collect();
+        self.awaited_since = members.iter().map(since).collect_by_insert();
         // A healthy member is awaited too, from the start of each rebalance until its next heartbeat.
         let is_late = |member: &&Member| now - self.awaited_since[&member.member_id] >= self.seek.timeout / 2;
         let late = Vec::from_iter(members.iter().filter(is_late).cloned());

@@ -11,6 +11,7 @@ use milena_admin::throttle::Undo;
 use milena_client::admin::{Admin, ElectionType, ReplicationFactorChange};
 use milena_client::{ErrorCode, TopicPartition};
 use milena_os::clock::Clock;
+use milena_support::CollectByInsert;
 use milena_tools::StopSignals;
 
 use super::plan::Move;
@@ -103,7 +104,7 @@ pub(super) async fn elect_preferred_leaders(admin: &Admin, snapshot: &Snapshot) 
 
 /// A target of `None` cancels the move. A topic that has been deleted needs no move.
 async fn reassign(admin: &Admin, batch: &[Move], target: fn(&Move) -> Option<Vec<i32>>) -> anyhow::Result<()> {
-    let targets = batch.iter().map(|change| (partition_of(change), target(change))).collect();
+    let targets = batch.iter().map(|change| (partition_of(change), target(change))).collect_by_insert();
     for (partition, result) in admin.try_alter_reassignments(&targets, ReplicationFactorChange::Allow).await? {
         if let Err(error) = result
             && !matches!(error.code(), Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::NoReassignmentInProgress))
@@ -133,7 +134,7 @@ async fn wait_for_batch(admin: &Admin, snapshot: &Snapshot, batch: &[Move], prog
             progress.show(0, &[]);
             return Ok(());
         }
-        let destinations: BTreeSet<i32> = pending.iter().flat_map(|change| change.added()).collect();
+        let destinations: BTreeSet<i32> = pending.iter().flat_map(|change| change.added()).collect_by_insert();
         let (storage, failures) = snapshot::storage(admin, destinations.iter().copied()).await;
         failures.iter().for_each(|(id, error)| progress.warn_once(format!("broker {id} does not report its progress: {error}")));
         let copied = |change: &&Move| -> u64 {
@@ -151,7 +152,8 @@ async fn wait_for_batch(admin: &Admin, snapshot: &Snapshot, batch: &[Move], prog
 /// A move also disappears from the list of reassignments if another client cancels it.
 async fn wait_until_visible(admin: &Admin, moves: &[Move]) -> anyhow::Result<()> {
     let deadline = Clock::Real.monotonic() + PROPAGATION_TIMEOUT;
-    let mut missing: BTreeMap<TopicPartition, &Vec<i32>> = moves.iter().map(|change| (partition_of(change), &change.to)).collect();
+    let mut missing: BTreeMap<TopicPartition, &Vec<i32>> =
+        moves.iter().map(|change| (partition_of(change), &change.to)).collect_by_insert();
     loop {
         let partitions = snapshot::partitions(admin).await?;
         missing.retain(|name, target| partitions.get(name).is_some_and(|partition| partition.replicas != **target));

@@ -7,6 +7,7 @@ use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
 use milena_admin::storage::{self, StorageError, StorageRequest};
 use milena_client::admin::{Admin, ConfigChange, ConfigResource};
+use milena_support::CollectByInsert;
 
 use super::moves::{self, Limits};
 use super::plan::{BrokerState, Goal, Move};
@@ -172,7 +173,7 @@ fn print_plan(snapshot: &Snapshot, moves: &[Move], common: &Common) {
         for change in moves {
             println!("{}: {} -> {}", moves::partition_of(change), join(&change.from), join(&change.to));
         }
-        let reasons: BTreeSet<_> = moves.iter().map(|change| change.reason).collect();
+        let reasons: BTreeSet<_> = moves.iter().map(|change| change.reason).collect_by_insert();
         for reason in reasons {
             let changes = moves.iter().filter(|change| change.reason == reason).count();
             println!("Moving {} {}.", count(changes, "partition"), reason.explanation());

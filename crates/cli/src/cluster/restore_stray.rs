@@ -8,6 +8,7 @@ use indicatif::HumanBytes;
 use milena_admin::storage::{StorageRequest, StrayReport, call};
 use milena_client::admin::Admin;
 use milena_os::entropy::Entropy;
+use milena_support::CollectByInsert;
 
 use super::snapshot::Snapshot;
 use super::{Connection, count, join};
@@ -91,7 +92,7 @@ async fn list(admin: &Admin, id: i32, topic: &str) -> anyhow::Result<Vec<StrayRe
 /// The most complete stray of each partition.
 fn choose(mut strays: Vec<(i32, StrayReport)>, arguments: &Arguments) -> anyhow::Result<Plan> {
     strays.retain(|(_, stray)| arguments.topic_id.as_ref().is_none_or(|id| *id == stray.topic_id));
-    let ids: BTreeSet<&String> = strays.iter().map(|(_, stray)| &stray.topic_id).collect();
+    let ids: BTreeSet<&String> = strays.iter().map(|(_, stray)| &stray.topic_id).collect_by_insert();
     match ids.len() {
         0 => bail!("no broker has a stray directory with the whole log of a partition of {}", arguments.topic),
         1 => {}
@@ -99,7 +100,7 @@ fn choose(mut strays: Vec<(i32, StrayReport)>, arguments: &Arguments) -> anyhow:
     }
     // An epoch without records must not win over a longer log, so the epoch only breaks ties.
     strays.sort_by_key(|(_, stray)| (stray.end, stray.bytes, stray.last_epoch));
-    Ok(strays.into_iter().map(|(broker, stray)| (stray.partition, (broker, stray))).collect())
+    Ok(strays.into_iter().map(|(broker, stray)| (stray.partition, (broker, stray))).collect_by_insert())
 }
 
 async fn restore(admin: &Admin, old_name: &str, name: &str, plan: &Plan, partitions: Vec<(i32, i32)>) -> anyhow::Result<()> {

@@ -12,6 +12,7 @@ use milena_config::broker::BALANCER_PINNED_TOPICS;
 use milena_config::dynamic::MAINTENANCE;
 pub(super) use milena_operations::disks::storage;
 use milena_operations::disks::{Storage, is_outage};
+use milena_support::CollectByInsert;
 
 use super::plan::{self, BrokerState};
 
@@ -59,7 +60,7 @@ impl Snapshot {
             .nodes
             .into_iter()
             .map(|node| (node.id, Broker { rack: node.rack, fenced: node.fenced, storage: storage.remove(&node.id) }));
-        let (brokers, partitions) = (brokers.collect(), partitions(admin).await?);
+        let (brokers, partitions) = (brokers.collect_by_insert(), partitions(admin).await?);
         Ok(Self { brokers, partitions, pinned: Vec::new(), leader_racks: BTreeMap::new(), in_maintenance: BTreeSet::new() })
     }
 
@@ -67,7 +68,7 @@ impl Snapshot {
     pub(super) fn with_leader_racks(mut self, view: &ClusterView) -> anyhow::Result<Self> {
         let topics = view.topics.as_ref().context("cannot read the topics' milena.leader.racks; run `milena cluster status`")?;
         let listed = topics.iter().filter(|topic| !topic.leader_racks.is_empty());
-        self.leader_racks = listed.map(|topic| (topic.name.clone(), topic.leader_racks.clone())).collect();
+        self.leader_racks = listed.map(|topic| (topic.name.clone(), topic.leader_racks.clone())).collect_by_insert();
         Ok(self)
     }
 
@@ -146,5 +147,5 @@ pub(super) async fn partitions(admin: &Admin) -> anyhow::Result<Partitions> {
         let state = Partition { internal: topic.is_internal(), leader: it.leader, replicas: it.replicas.clone(), isr: it.isr.clone() };
         (TopicPartition::new(topic.name.as_str(), it.index), state)
     });
-    Ok(partitions.collect())
+    Ok(partitions.collect_by_insert())
 }

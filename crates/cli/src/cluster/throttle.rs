@@ -3,6 +3,7 @@
 use anyhow::ensure;
 use milena_admin::throttle::{self, ThrottleError, Transfer, Transfers, Undo};
 use milena_client::admin::Admin;
+use milena_support::CollectByInsert;
 
 use super::moves::partition_of;
 use super::plan::{BrokerState, Move};
@@ -20,7 +21,7 @@ pub(super) async fn apply(
     for change in moves.iter().filter(|change| change.added().next().is_some()) {
         transfers.entry(partition_of(change)).or_insert_with(|| Transfer::from_replicas(&change.from)).move_to(&change.to);
     }
-    let down = snapshot.brokers.iter().filter(|(_, broker)| broker.state() == BrokerState::Down).map(|(id, _)| *id).collect();
+    let down = snapshot.brokers.iter().filter(|(_, broker)| broker.state() == BrokerState::Down).map(|(id, _)| *id).collect_by_insert();
     throttle::limit_replication(admin, &transfers, &down, bytes_per_second, Some(undo)).await
 }
 

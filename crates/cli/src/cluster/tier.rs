@@ -9,6 +9,7 @@ use milena_admin::storage::verify::{self, Depth};
 use milena_admin::storage::{RestoreOptions, StorageRequest, TierPartition, call, restore};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_support::CollectByInsert;
 
 use super::snapshot::Snapshot;
 use super::{Connection, count, store};
@@ -194,7 +195,7 @@ impl Survey {
             let keyed = report.partitions.into_iter().map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it));
             survey.partitions.extend(keyed.filter(|(key, _)| snapshot.partitions.get(key).is_some_and(|it| it.leader == Some(id))));
         }
-        survey.missing = snapshot.partitions.into_keys().filter(|key| !survey.partitions.contains_key(key)).collect();
+        survey.missing = snapshot.partitions.into_keys().filter(|key| !survey.partitions.contains_key(key)).collect_by_insert();
         Ok(survey)
     }
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 #[cfg(feature = "iceberg")]
 use milena_connect::Properties;
+use milena_support::ByInsert;
 
 #[cfg(feature = "iceberg")]
 const WORKER: [(&str, &str); 8] = [
@@ -48,7 +49,7 @@ impl Brokers {
 #[cfg(feature = "iceberg")]
 pub(super) fn worker(mut client: Properties) -> Properties {
     client.retain(|name, _| !milena_tools::is_service_option(name));
-    let mut options = Properties::from(WORKER.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    let mut options = Properties::by_insert(WORKER.map(|(name, value)| (name.to_owned(), value.to_owned())));
     options.insert("bootstrap.servers".to_owned(), client.remove("bootstrap.servers").unwrap_or_else(|| "localhost:9092".to_owned()));
     for (name, value) in client {
         for prefix in ["", "consumer.", "producer.", "admin."] {

@@ -3,6 +3,7 @@
 use anyhow::Context;
 use milena_connect::{Plugins, Properties, Worker, WorkerBuilder, read_properties, worker_properties};
 use milena_os::process::raise_open_files_limit;
+use milena_support::CollectByInsert;
 use milena_tools::StopSignals;
 
 use super::{Distributed, Standalone, Workers};
@@ -25,7 +26,8 @@ impl Workers {
     }
 
     pub(crate) fn distributed(self, Distributed { worker, log }: &Distributed) -> anyhow::Result<()> {
-        let read = || worker_properties(worker.as_deref(), &milena_os::process::environment().collect(), crate::deployment::is_image());
+        let read =
+            || worker_properties(worker.as_deref(), &milena_os::process::environment().collect_by_insert(), crate::deployment::is_image());
         serve(self.builder(read, log)?.distributed(), async |worker: &Worker| Err(worker.failure().await), Worker::stop)
     }
 

@@ -8,6 +8,7 @@ use milena_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequ
 use milena_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
 use milena_protocol::messages::delete_acls_response::DeleteAclsMatchingAcl;
 use milena_protocol::messages::describe_acls_request::DescribeAclsRequest;
+use milena_support::CollectByInsert;
 
 use super::routing::{check, missing, routed};
 use super::{Admin, ItemResults};
@@ -191,7 +192,7 @@ impl Admin {
                 let result = response.results.get(nth).ok_or_else(|| missing(acl));
                 (acl.clone(), result.and_then(|result| check(result.error_code, result.error_message.as_deref())))
             });
-            routed(results.collect())
+            routed(results.collect_by_insert())
         })
         .await
         .map(ItemResults)

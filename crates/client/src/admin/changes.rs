@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, btree_map};
 use std::fmt::Debug;
 use std::ops::{Deref, DerefMut};
 
+use milena_support::ByInsert;
+
 use super::{Admin, Each, TopicDescription};
 use crate::{Error, ErrorKind, Result};
 
@@ -19,7 +21,7 @@ impl<K: Ord + Debug, V> ItemResults<K, V> {
             Ok(value) => Ok((item, value)),
             Err(error) => Err(error.context(format_args!("{item:?}"))),
         };
-        self.0.into_iter().map(named).collect()
+        self.0.into_iter().map(named).collect::<Result<Vec<_>>>().map(ByInsert::by_insert)
     }
 }
 

@@ -9,6 +9,7 @@ use milena_protocol::messages::describe_configs_request::{DescribeConfigsRequest
 use milena_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use milena_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest};
 use milena_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
+use milena_support::CollectByInsert;
 
 use super::routing::{ITEMS_PER_REQUEST, check, missing, routed};
 use super::{Admin, Each, Effect, ItemResults};
@@ -188,7 +189,7 @@ impl Admin {
                         .responses
                         .into_iter()
                         .map(|it| (it.resource_name, check(it.error_code, it.error_message.as_deref())))
-                        .collect(),
+                        .collect_by_insert(),
                 )
             },
         )
@@ -223,7 +224,7 @@ impl Admin {
             entries.sort_by(|a, b| a.name.cmp(&b.name));
             (ConfigResource::new(kind, result.resource_name), check(result.error_code, result.error_message.as_deref()).map(|()| entries))
         });
-        Ok(results.collect())
+        Ok(results.collect_by_insert())
     }
 }
 

@@ -7,6 +7,7 @@ use milena_protocol::messages::offset_commit_request::{OffsetCommitRequest, Offs
 use milena_protocol::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use milena_protocol::messages::offset_fetch_response::OffsetFetchResponse;
+use milena_support::CollectByInsert;
 
 use super::changes::ItemResults;
 use super::routing::{AtMost, by_topic, check, indexes_by_topic, routed};
@@ -51,7 +52,7 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<ItemResults<TopicPartition, ()>> {
         let offsets = offsets.iter().map(|(partition, offset)| (partition.clone(), CommittedOffset::new(*offset)));
-        self.commit_offsets::<BY_NAME>(group, &offsets.collect(), -1).await.map(ItemResults)
+        self.commit_offsets::<BY_NAME>(group, &offsets.collect_by_insert(), -1).await.map(ItemResults)
     }
 
     /// As [`try_alter_group_offsets`](Self::try_alter_group_offsets), with the metadata and the leader epoch of each offset.

@@ -7,6 +7,7 @@ use milena_protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup};
 use milena_protocol::messages::offset_fetch_response::OffsetFetchResponse;
+use milena_support::CollectByInsert;
 
 use super::group_offsets::{BY_NAME, fetched_offsets};
 use super::groups::{classic_group, consumer_group};
@@ -90,7 +91,7 @@ impl Admin {
             let offsets = fetched_offsets(OffsetFetchResponse { groups: vec![group], ..Default::default() }).ok()?;
             Some((id, SurveyedGroup { description, offsets }))
         });
-        Ok(surveyed.collect())
+        Ok(surveyed.collect_by_insert())
     }
 }
 

@@ -11,6 +11,7 @@ use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::metadata_request::MetadataRequest;
 use milena_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use milena_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
+use milena_support::CollectByInsert;
 
 use super::Admin;
 use super::routing::check;
@@ -83,7 +84,7 @@ impl Admin {
     /// The versions that a node supports, by API key.
     pub async fn api_versions(&self, node: i32) -> Result<BTreeMap<i16, RangeInclusive<i16>>> {
         let response = self.fresh_api_versions(&self.node(node).await?).await?;
-        Ok(response.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect())
+        Ok(response.api_keys.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect_by_insert())
     }
 
     /// The feature levels as `node`, or any node, knows them.
@@ -94,8 +95,8 @@ impl Admin {
         };
         let response = self.fresh_api_versions(&target).await?;
         Ok(Features {
-            supported: response.supported_features.into_iter().map(|it| (it.name, it.min_version..=it.max_version)).collect(),
-            finalized: response.finalized_features.into_iter().map(|it| (it.name, it.max_version_level)).collect(),
+            supported: response.supported_features.into_iter().map(|it| (it.name, it.min_version..=it.max_version)).collect_by_insert(),
+            finalized: response.finalized_features.into_iter().map(|it| (it.name, it.max_version_level)).collect_by_insert(),
             epoch: (response.finalized_features_epoch >= 0).then_some(response.finalized_features_epoch),
         })
     }

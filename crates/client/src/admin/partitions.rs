@@ -7,6 +7,7 @@ use milena_protocol::messages::delete_records_request::{DeleteRecordsPartition, 
 use milena_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use milena_protocol::messages::describe_producers_response::{DescribeProducersResponse, ProducerState};
 use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use milena_support::CollectByInsert;
 
 use super::routing::{by_topic, indexes_by_topic, missing};
 use super::{Admin, Each, ItemResults};
@@ -146,7 +147,7 @@ impl Admin {
     ) -> Result<Each<TopicPartition, Vec<ActiveProducer>>> {
         let partitions = distinct(partitions);
         let mut found = self.call(&self.node(broker).await?, producers_request(&partitions), |response| Ok(producers_of(response))).await?;
-        Ok(partitions.iter().map(|it| (it.clone(), found.remove(it).unwrap_or_else(|| Err(missing(it))))).collect())
+        Ok(partitions.iter().map(|it| (it.clone(), found.remove(it).unwrap_or_else(|| Err(missing(it))))).collect_by_insert())
     }
 }
 

@@ -8,6 +8,7 @@ use milena_protocol::enums::{QuotaMatchType, ScramMechanism};
 use milena_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use milena_protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 use milena_protocol::messages::describe_user_scram_credentials_request::{DescribeUserScramCredentialsRequest, UserName};
+use milena_support::CollectByInsert;
 
 use super::Admin;
 use super::routing::{check, missing};
@@ -49,10 +50,10 @@ impl Admin {
         let response = self.call(&Target::Any, request, Ok).await?;
         check(response.error_code, response.error_message.as_deref())?;
         let entries = response.entries.unwrap_or_default().into_iter().map(|entry| {
-            let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect();
-            (entity, entry.values.into_iter().map(|quota| (quota.key, quota.value)).collect())
+            let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name)).collect_by_insert();
+            (entity, entry.values.into_iter().map(|quota| (quota.key, quota.value)).collect_by_insert())
         });
-        Ok(entries.collect())
+        Ok(entries.collect_by_insert())
     }
 
     /// Sets quotas of one entity. `None` removes a quota.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_protocol::{ApiKey, Cursor, DecodeError, EncodeError, Encoder, ErrorCode};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::{Admin, Each};
@@ -81,7 +82,7 @@ impl Admin {
         let (deadline, grace) = (self.cluster.deadline(), Instant::now() + UNKNOWN_PARTITION_GRACE);
         let (mut results, mut pending, mut backoff) = (Each::new(), partitions, self.cluster.backoff());
         while !pending.is_empty() {
-            let topics: BTreeSet<String> = pending.iter().map(|partition| partition.topic().to_owned()).collect();
+            let topics: BTreeSet<String> = pending.iter().map(|partition| partition.topic().to_owned()).collect_by_insert();
             let metadata = match self.cluster.metadata(Topics::Named(topics.into_iter().collect()), deadline).await {
                 Ok(metadata) => metadata,
                 Err(error) if results.is_empty() => return Err(error),

@@ -14,6 +14,7 @@ use milena_protocol::messages::describe_share_group_offsets_request::{
 use milena_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use milena_protocol::messages::share_group_describe_response::Member;
 use milena_protocol::{RawTaggedField, extensions};
+use milena_support::CollectByInsert;
 
 use super::groups::partitions;
 use super::routing::{by_topic, check, missing, routed};
@@ -120,7 +121,7 @@ impl Admin {
         let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics: topics.collect(), ..Default::default() };
         self.call(&Target::Group(group.to_owned()), request, |response| {
             check(response.error_code, response.error_message.as_deref())?;
-            let mut results: Each<_, _> = offsets.keys().map(|partition| (partition.clone(), Err(missing(partition)))).collect();
+            let mut results: Each<_, _> = offsets.keys().map(|partition| (partition.clone(), Err(missing(partition)))).collect_by_insert();
             for topic in response.responses {
                 let partition = |index| TopicPartition::new(topic.topic_name.as_str(), index);
                 results.extend(
@@ -139,7 +140,7 @@ impl Admin {
         let request = DeleteShareGroupOffsetsRequest { group_id: group.to_owned(), topics: listed.collect(), ..Default::default() };
         self.call(&Target::Group(group.to_owned()), request, |response| {
             check(response.error_code, response.error_message.as_deref())?;
-            let mut results: Each<_, _> = topics.iter().map(|topic| (topic.clone(), Err(missing(topic)))).collect();
+            let mut results: Each<_, _> = topics.iter().map(|topic| (topic.clone(), Err(missing(topic)))).collect_by_insert();
             results.extend(response.responses.into_iter().map(|it| (it.topic_name, check(it.error_code, it.error_message.as_deref()))));
             routed(results)
         })

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use milena_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use milena_protocol::messages::streams_group_describe_response::{self as wire, Assignment, Member, TaskIds, TopicInfo};
+use milena_support::CollectByInsert;
 
 use super::Admin;
 use super::routing::{check, missing};
@@ -157,7 +158,7 @@ fn tasks(assignment: Assignment) -> StreamsTasks {
         tasks.partitions.sort_unstable();
         (tasks.subtopology_id, tasks.partitions)
     };
-    let by_subtopology = |tasks: Vec<TaskIds>| tasks.into_iter().map(sorted).collect();
+    let by_subtopology = |tasks: Vec<TaskIds>| tasks.into_iter().map(sorted).collect_by_insert();
     StreamsTasks {
         active: by_subtopology(assignment.active_tasks),
         standby: by_subtopology(assignment.standby_tasks),

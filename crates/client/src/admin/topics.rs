@@ -14,6 +14,7 @@ use milena_protocol::messages::describe_topic_partitions_response::DescribeTopic
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use milena_protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 
 use super::permissions::operations;
 use super::routing::{check, missing, routed};
@@ -100,7 +101,7 @@ impl Admin {
     /// Checks whether each topic could be created, and creates none.
     pub async fn validate_topics(&self, topics: &[NewTopic]) -> Result<Each<String, ()>> {
         let results = self.create_topics_once(topics.to_vec(), Effect::ValidateOnly).await?;
-        Ok(results.into_iter().map(|(name, result)| (name, result.map(drop))).collect())
+        Ok(results.into_iter().map(|(name, result)| (name, result.map(drop))).collect_by_insert())
     }
 
     async fn create_topics_once(&self, topics: Vec<NewTopic>, effect: Effect) -> Result<Each<String, Uuid>> {
@@ -112,7 +113,7 @@ impl Admin {
             routed(
                 topics
                     .map(|topic| (topic.name, check(topic.error_code, topic.error_message.as_deref()).map(|()| topic.topic_id)))
-                    .collect(),
+                    .collect_by_insert(),
             )
         })
         .await
@@ -135,7 +136,11 @@ impl Admin {
         };
         let read = |response: DeleteTopicsResponse| {
             let topics = response.responses.into_iter();
-            routed(topics.map(|topic| (topic.name.unwrap_or_default(), check(topic.error_code, topic.error_message.as_deref()))).collect())
+            routed(
+                topics
+                    .map(|topic| (topic.name.unwrap_or_default(), check(topic.error_code, topic.error_message.as_deref())))
+                    .collect_by_insert(),
+            )
         };
         self.cluster.call(&Target::Controller, self.cluster.deadline(), build, read).await
     }
@@ -186,7 +191,7 @@ impl Admin {
         let mut topics = match self.describe_pages(names, page_size).await {
             Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
                 let topics = self.topic_metadata(Some(names)).await?;
-                topics.into_iter().map(|topic| (topic.name.clone().unwrap_or_default(), from_metadata(topic))).collect()
+                topics.into_iter().map(|topic| (topic.name.clone().unwrap_or_default(), from_metadata(topic))).collect_by_insert()
             }
             described => described?,
         };
@@ -200,7 +205,7 @@ impl Admin {
     }
 
     async fn describe_pages(&self, names: &[String], page_size: i32) -> Result<Each<String, TopicDescription>> {
-        let names: BTreeSet<&String> = names.iter().collect();
+        let names: BTreeSet<&String> = names.iter().collect_by_insert();
         let (mut topics, mut position) = (BTreeMap::new(), None::<(String, i32)>);
         loop {
             let remaining = names.iter().filter(|name| position.as_ref().is_none_or(|(topic, _)| **name >= topic));
@@ -228,7 +233,7 @@ impl Admin {
         let request =
             MetadataRequest { topics, allow_auto_topic_creation: false, include_topic_authorized_operations: true, ..Default::default() };
         let topics = self.call(&Target::Any, request, |response| Error::check(response.error_code, None).map(|()| response.topics)).await?;
-        Ok(topics.into_iter().filter_map(|topic| Some((topic.name?, operations(topic.topic_authorized_operations)))).collect())
+        Ok(topics.into_iter().filter_map(|topic| Some((topic.name?, operations(topic.topic_authorized_operations)))).collect_by_insert())
     }
 
     async fn topic_metadata(&self, names: Option<&[String]>) -> Result<Vec<MetadataResponseTopic>> {

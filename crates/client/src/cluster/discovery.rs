@@ -7,6 +7,7 @@ use milena_protocol::ErrorCode;
 use milena_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use milena_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use milena_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::{Cluster, Compiled, Metadata, Node, Topics};
@@ -141,7 +142,7 @@ impl Cluster {
         Ok(self.updated(|metadata| {
             metadata.cluster_id = Some(response.cluster_id);
             metadata.controller = response.controller_id;
-            metadata.nodes = nodes.collect();
+            metadata.nodes = nodes.collect_by_insert();
         }))
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use milena_config::listener::join_address;
 use milena_protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 
 use crate::{Error, ErrorKind, Result, TopicPartition};
 
@@ -106,8 +107,11 @@ impl Metadata {
         }
         self.cluster_id = response.cluster_id;
         self.controller = response.controller_id;
-        self.nodes =
-            response.brokers.into_iter().map(|node| (node.node_id, Node::new(node.node_id, node.host, node.port, node.rack))).collect();
+        self.nodes = response
+            .brokers
+            .into_iter()
+            .map(|node| (node.node_id, Node::new(node.node_id, node.host, node.port, node.rack)))
+            .collect_by_insert();
         let mut received = BTreeMap::new();
         for mut topic in response.topics {
             let Some(name) = topic.name.take() else { continue };

@@ -11,6 +11,7 @@ use std::time::Duration;
 use milena_config::HostPort;
 use milena_security::sasl::{Credentials, Mechanism, SharedToken};
 use milena_security::{ClientSecurity, Options};
+use milena_support::ByInsert;
 
 pub use self::bootstrap::Bootstrap;
 use self::dialect::Role;
@@ -129,7 +130,7 @@ fn address_map(value: &str) -> Result<BTreeMap<String, String>, Expected> {
         parse_address(advertised.trim()).zip(parse_address(reachable.trim()))
     };
     let entries = value.split(',').filter(|entry| !entry.trim().is_empty());
-    entries.map(parse).collect::<Option<_>>().ok_or_else(|| Expected("a list of HOST:PORT=HOST:PORT".into()))
+    entries.map(parse).collect::<Option<Vec<_>>>().map(ByInsert::by_insert).ok_or_else(|| Expected("a list of HOST:PORT=HOST:PORT".into()))
 }
 
 impl Default for ClientConfig {

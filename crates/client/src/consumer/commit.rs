@@ -14,6 +14,7 @@ use milena_protocol::messages::offset_fetch_request::{
 };
 use milena_protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::Shared;
@@ -151,7 +152,7 @@ impl Shared {
             let has_successor = !topic.topic_id.is_zero() && topics.get(topic.name.as_ref()?) != Some(&topic.topic_id);
             topic.name.filter(|_| has_successor || topic.error_code == ErrorCode::UnknownTopicOrPartition.code())
         });
-        Ok(deleted.collect())
+        Ok(deleted.collect_by_insert())
     }
 
     /// The committed offsets of those `partitions` that have one. It waits for open transactions that commit offsets (KIP-447).
@@ -161,7 +162,7 @@ impl Shared {
         deadline: Instant,
     ) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
         let group = self.config.group()?;
-        let sorted: BTreeSet<&TopicPartition> = partitions.iter().collect();
+        let sorted: BTreeSet<&TopicPartition> = partitions.iter().collect_by_insert();
         let build = |version| {
             let topics = by_topic(sorted.iter().map(|partition| (*partition, partition.partition))).into_iter();
             let mut request = OffsetFetchRequest { require_stable: version >= 7, ..Default::default() };
@@ -266,7 +267,7 @@ fn committed_offsets(
     requested: &BTreeSet<&TopicPartition>,
 ) -> Result<BTreeMap<TopicPartition, CommittedOffset>> {
     Error::check(response.groups.first().map_or(response.error_code, |group| group.error_code), None)?;
-    let (mut offsets, mut omitted) = (BTreeMap::new(), requested.iter().copied().cloned().collect::<BTreeSet<_>>());
+    let (mut offsets, mut omitted) = (BTreeMap::new(), requested.iter().copied().cloned().collect_by_insert::<BTreeSet<_>>());
     // The old and the new layout have the same fields in different types.
     macro_rules! collect {
         ($topics:expr) => {

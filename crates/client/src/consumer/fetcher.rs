@@ -10,6 +10,7 @@ use std::time::Duration;
 use milena_protocol::messages::fetch_request::FetchRequest;
 use milena_protocol::messages::fetch_response::FetchResponse;
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -139,7 +140,7 @@ impl Fetcher {
         }
         if !state.partitions.is_empty() {
             plan.wake_at.include(self.router.maintain(now, || {
-                self.requested = state.partitions.keys().map(|partition| partition.topic().to_owned()).collect();
+                self.requested = state.partitions.keys().map(|partition| partition.topic().to_owned()).collect_by_insert();
                 // Subscribed topics are created by the group task. Here, a deleted topic that matched a pattern would come back.
                 let auto_create = shared.config.auto_create && state.membership == Membership::Standalone;
                 Query { auto_create, ..Query::new(Topics::Named(self.requested.iter().cloned().collect())) }
@@ -173,7 +174,7 @@ impl Fetcher {
                     Some(committed) => Ok(Phase::at(Position { offset: committed.offset, epoch: committed.leader_epoch.unwrap_or(-1) })),
                     None => Ok(Phase::Reset(shared.config.first_reset())),
                 };
-                partitions.iter().map(|partition| (partition.clone(), phase(partition).map(Found::Phase))).collect()
+                partitions.iter().map(|partition| (partition.clone(), phase(partition).map(Found::Phase))).collect_by_insert()
             });
         }
         for (node, questions) in std::mem::take(&mut plan.resets) {
@@ -181,7 +182,7 @@ impl Fetcher {
             let shared = self.shared.clone();
             self.spawn_lookup(Some(node), mark(state, questions.keys()), async move {
                 let answers = shared.reset_offsets(node, &questions).await.into_iter();
-                answers.map(|(partition, answer)| (partition, answer.map(|position| Found::Phase(Phase::at(position))))).collect()
+                answers.map(|(partition, answer)| (partition, answer.map(|position| Found::Phase(Phase::at(position))))).collect_by_insert()
             });
         }
         for (node, questions) in std::mem::take(&mut plan.validations) {
@@ -191,7 +192,7 @@ impl Fetcher {
                 let answers = shared.epoch_ends(node, &questions).await.into_iter().zip(questions.values());
                 answers
                     .map(|((partition, answer), &(leader_epoch, _))| (partition, answer.map(|end| Found::EpochEnd { leader_epoch, end })))
-                    .collect()
+                    .collect_by_insert()
             });
         }
     }
@@ -377,5 +378,5 @@ fn mark<'a>(state: &mut State, partitions: impl IntoIterator<Item = &'a TopicPar
         partition.looking_up = true;
         partition.token
     };
-    partitions.into_iter().map(|name| (name.clone(), token(name))).collect()
+    partitions.into_iter().map(|name| (name.clone(), token(name))).collect_by_insert()
 }

@@ -7,6 +7,7 @@ use milena_protocol::messages::list_offsets_request::{ListOffsetsPartition, List
 use milena_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use milena_support::CollectByInsert;
 
 use super::state::Position;
 use super::{OffsetReset, Shared};
@@ -37,7 +38,7 @@ pub(super) type Answers<T> = BTreeMap<TopicPartition, Result<T>>;
 impl Shared {
     /// The offset for each partition and timestamp, or -1 if there is none. Retries until `default.api.timeout.ms`.
     pub(super) async fn list_offsets(&self, times: BTreeMap<TopicPartition, i64>) -> Result<BTreeMap<TopicPartition, TimestampOffset>> {
-        let topics: BTreeSet<String> = times.keys().map(|partition| partition.topic().to_owned()).collect();
+        let topics: BTreeSet<String> = times.keys().map(|partition| partition.topic().to_owned()).collect_by_insert();
         topics.iter().try_for_each(|topic| check_topic_name(topic))?;
         let query = Query::new(Topics::Named(topics.into_iter().collect()));
         let attempt = || async {
@@ -64,12 +65,12 @@ impl Shared {
         let ends = questions.iter().map(|(partition, (epoch, reset))| {
             (partition.clone(), (*epoch, if *reset == OffsetReset::Earliest { EARLIEST } else { LATEST }))
         });
-        let mut answers = self.list_offsets_at(leader, &ends.collect()).await;
+        let mut answers = self.list_offsets_at(leader, &ends.collect_by_insert()).await;
         let by_time = questions.iter().filter_map(|(partition, (epoch, reset))| {
             let OffsetReset::ByDuration(age) = reset else { return None };
             Some((partition.clone(), (*epoch, wall_clock_ms().saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)).max(0))))
         });
-        let by_time: Questions<i64> = by_time.collect();
+        let by_time: Questions<i64> = by_time.collect_by_insert();
         if !by_time.is_empty() {
             let found = self.list_offsets_at(leader, &by_time).await;
             answers.extend(found.into_iter().filter(|(_, answer)| !answer.as_ref().is_ok_and(|found| found.offset < 0)));
@@ -78,7 +79,7 @@ impl Shared {
             ..0 => Err(Error::new(ErrorKind::Protocol, "ListOffsets returned no offset")),
             offset => Ok(Position { offset, epoch: -1 }),
         };
-        answers.into_iter().map(|(partition, answer)| (partition, answer.and_then(position))).collect()
+        answers.into_iter().map(|(partition, answer)| (partition, answer.and_then(position))).collect_by_insert()
     }
 
     /// One attempt to find where the given epochs end in the leader's log (KIP-320). The offset is -1 if the leader cannot tell.
@@ -100,11 +101,11 @@ impl Shared {
                 })
             })),
             Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
-                return questions.keys().map(|partition| (partition.clone(), Ok(Position { offset: -1, epoch: -1 }))).collect();
+                return questions.keys().map(|partition| (partition.clone(), Ok(Position { offset: -1, epoch: -1 }))).collect_by_insert();
             }
             Err(error) => Err(error),
         };
-        answer_all(questions, found.map(Iterator::collect))
+        answer_all(questions, found.map(CollectByInsert::collect_by_insert))
     }
 
     pub(super) async fn list_offsets_at(&self, leader: i32, questions: &Questions<i64>) -> Answers<TimestampOffset> {
@@ -135,7 +136,7 @@ impl Shared {
                 })
             })
         });
-        answer_all(questions, found.map(Iterator::collect))
+        answer_all(questions, found.map(CollectByInsert::collect_by_insert))
     }
 }
 
@@ -145,5 +146,5 @@ fn answer_all<Q, T>(questions: &Questions<Q>, mut found: Result<Answers<T>>) -> 
         Ok(found) => found.remove(partition).unwrap_or_else(|| Err(Error::new(ErrorKind::Protocol, "the response omits the partition"))),
         Err(error) => Err(error.clone()),
     };
-    questions.keys().map(|partition| (partition.clone(), answer(partition))).collect()
+    questions.keys().map(|partition| (partition.clone(), answer(partition))).collect_by_insert()
 }

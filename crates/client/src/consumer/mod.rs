@@ -37,6 +37,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -120,7 +121,7 @@ impl Consumer {
 
     /// Replaces the subscription with `topics`. The consumer joins its group at the next poll.
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Result<()> {
-        let topics: BTreeSet<String> = topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect();
+        let topics: BTreeSet<String> = topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect_by_insert();
         for topic in &topics {
             let is_pattern = topic.starts_with('^');
             check_topic_name(topic).map_err(|error| if is_pattern { error.context("use subscribe_regex for a pattern") } else { error })?;
@@ -180,7 +181,7 @@ impl Consumer {
         if self.group.is_some() {
             return Err(Error::new(ErrorKind::InvalidState, "cannot assign partitions while subscribed; unsubscribe first"));
         }
-        let partitions: BTreeSet<TopicPartition> = partitions.into_iter().collect();
+        let partitions: BTreeSet<TopicPartition> = partitions.into_iter().collect_by_insert();
         for partition in &partitions {
             check_topic_name(partition.topic())?;
             if partition.partition < 0 {
@@ -340,7 +341,7 @@ impl Consumer {
     where
         I: IntoIterator<Item = (TopicPartition, CommittedOffset)>,
     {
-        let offsets = offsets.into_iter().collect();
+        let offsets = offsets.into_iter().collect_by_insert();
         let (commit, shared) = (lock(&self.shared.state).commit_of(offsets), self.shared.clone());
         async move { shared.commit(commit, shared.cluster.deadline()).await }
     }
@@ -365,12 +366,12 @@ impl Consumer {
         &self,
         times: impl IntoIterator<Item = (TopicPartition, i64)>,
     ) -> Result<BTreeMap<TopicPartition, Option<TimestampOffset>>> {
-        let times: BTreeMap<_, _> = times.into_iter().collect();
+        let times: BTreeMap<_, _> = times.into_iter().collect_by_insert();
         if times.values().any(|time| *time < 0) {
             return Err(Error::new(ErrorKind::InvalidArgument, "a timestamp must not be negative"));
         }
         let found = self.shared.list_offsets(times).await?;
-        Ok(found.into_iter().map(|(partition, found)| (partition, (found.offset >= 0).then_some(found))).collect())
+        Ok(found.into_iter().map(|(partition, found)| (partition, (found.offset >= 0).then_some(found))).collect_by_insert())
     }
 
     /// The number of partitions of `topic`. It fails with `UNKNOWN_TOPIC_OR_PARTITION` instead of creating the topic.
@@ -444,8 +445,8 @@ impl Consumer {
     }
 
     async fn offsets_at(&self, partitions: &[TopicPartition], time: i64) -> Result<BTreeMap<TopicPartition, i64>> {
-        let found = self.shared.list_offsets(partitions.iter().map(|partition| (partition.clone(), time)).collect()).await?;
-        Ok(found.into_iter().map(|(partition, found)| (partition, found.offset)).collect())
+        let found = self.shared.list_offsets(partitions.iter().map(|partition| (partition.clone(), time)).collect_by_insert()).await?;
+        Ok(found.into_iter().map(|(partition, found)| (partition, found.offset)).collect_by_insert())
     }
 }
 

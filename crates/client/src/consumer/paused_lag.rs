@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::ByInsert;
+
 use super::Shared;
 use super::lookup::{LATEST, Questions};
 use crate::cluster::{Query, Topics};
@@ -20,7 +22,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         if tokens.is_empty() {
             shared.partitions_paused.notified().await;
         } else if !look_up_ends(&shared, &tokens).await {
-            let topics = BTreeSet::from_iter(tokens.keys().map(|name| name.topic().to_owned()));
+            let topics = BTreeSet::by_insert(tokens.keys().map(|name| name.topic().to_owned()));
             if let Err(error) = shared.cluster.refresh(&Query::new(Topics::Named(Vec::from_iter(topics)))).await {
                 tracing::debug!(%error, "lag_lookup_failed");
             }

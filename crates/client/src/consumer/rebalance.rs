@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use milena_support::CollectByInsert;
 use tokio::sync::oneshot;
 
 use super::state::Partition;
@@ -76,7 +77,7 @@ impl Rebalance {
     }
 
     pub async fn commit_offsets(&self, offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>) -> Result<()> {
-        let offsets = offsets.into_iter().collect();
+        let offsets = offsets.into_iter().collect_by_insert();
         let commit = lock(&self.shared.state).commit_of(offsets);
         self.shared.commit(commit, self.shared.cluster.deadline()).await
     }

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::task::Waker;
 
 use milena_protocol::Uuid;
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::commit::Commit;
@@ -293,14 +294,14 @@ impl State {
                 if self.has_offset_store { state.unfinished.committable(consumed, self.reset_skips)? } else { consumed };
             Some((partition.clone(), CommittedOffset { leader_epoch: (epoch >= 0).then_some(epoch), ..CommittedOffset::new(offset) }))
         });
-        positions.collect()
+        positions.collect_by_insert()
     }
 
     pub(super) fn commit_of(&mut self, offsets: BTreeMap<TopicPartition, CommittedOffset>) -> Commit {
         let owned = offsets.keys().filter_map(|name| Some((name.clone(), self.partitions.get(name)?.assignment))).collect();
         let id_of =
             |name: &TopicPartition| Some((name.topic().to_owned(), self.partitions.get(name)?.topic_id)).filter(|(_, id)| !id.is_zero());
-        let topic_ids = offsets.keys().filter_map(id_of).collect();
+        let topic_ids = offsets.keys().filter_map(id_of).collect_by_insert();
         Commit { offsets, owned, topic_ids, sequence: self.next_number(), membership: discriminant(&self.membership) }
     }
 

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use milena_support::CollectByInsert;
+
 use crate::option::OptionRow;
 
 mod access;
@@ -65,7 +67,7 @@ pub const SUBJECTS: &[(&str, &[&OptionRow])] = &[
 ];
 
 static BY_NAME: LazyLock<BTreeMap<&'static str, &'static OptionRow>> =
-    LazyLock::new(|| SUBJECTS.iter().flat_map(|(_, rows)| rows.iter().map(|row| (row.name, *row))).collect());
+    LazyLock::new(|| SUBJECTS.iter().flat_map(|(_, rows)| rows.iter().map(|row| (row.name, *row))).collect_by_insert());
 
 /// The row of that name, ours or Kafka's.
 pub fn row(name: &str) -> Option<&'static OptionRow> {

@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::{BrokerConfig, Fault};
 use crate::broker;
 use crate::option::Key;
@@ -73,7 +75,8 @@ pub(super) fn authorizer(settings: &Settings, faults: &mut Vec<Fault>) -> Option
 
 fn super_users(settings: &Settings, faults: &mut Vec<Fault>) -> BTreeSet<String> {
     let list = settings.others().get(SUPER_USERS).map_or("", String::as_str);
-    let principals: BTreeSet<String> = list.split(';').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect();
+    let principals: BTreeSet<String> =
+        list.split(';').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect_by_insert();
     for value in principals.iter().filter(|principal| !principal.contains(':')) {
         let why = "a principal has the form User:name, and principals are separated by `;`";
         faults.push(Fault::Refused { option: SUPER_USERS, value: value.clone(), why });

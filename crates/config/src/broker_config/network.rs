@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use milena_support::CollectByInsert;
+
 use super::Fault;
 use crate::broker;
 use crate::listener::{HostPort, Listener, SecurityProtocol, parse_listener};
@@ -48,7 +50,7 @@ pub(super) fn listeners(settings: &Settings, faults: &mut Vec<Fault>) -> Vec<Lis
     check_places(&bound, faults);
     check_advertised(&bound, &advertised, faults);
     let protocols = Protocols::read(settings, faults);
-    let advertised: BTreeMap<String, HostPort> = advertised.into_iter().collect();
+    let advertised: BTreeMap<String, HostPort> = advertised.into_iter().collect_by_insert();
     let mut listeners = Vec::with_capacity(bound.len());
     for (name, place) in bound {
         let controller = protocols.controllers.contains(&name);

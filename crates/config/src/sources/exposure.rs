@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use super::listeners::{self, Endpoint};
 use super::merge::Merge;
 use crate::broker::METRICS_SECURITY_PROTOCOL;
@@ -79,7 +81,9 @@ fn is_weaker_protocol(actual: SecurityProtocol, wanted: SecurityProtocol) -> boo
 /// Where two values cannot be ranked, as two trust stores cannot, any difference counts.
 fn may_be_weaker(name: &str, wanted: &str, actual: &str) -> bool {
     let adds = |separator: char| {
-        let set = |list: &str| list.split(separator).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect::<BTreeSet<_>>();
+        let set = |list: &str| {
+            list.split(separator).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect_by_insert::<BTreeSet<_>>()
+        };
         !set(actual).is_subset(&set(wanted))
     };
     let strictness = |value: &str| ["requested", "required"].iter().position(|level| level.eq_ignore_ascii_case(value));

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use milena_support::CollectByInsert;
+
 use super::merge::Merge;
 use super::{Notice, listeners};
 use crate::jvm::Flags;
@@ -22,7 +24,7 @@ pub(super) fn is_store_variable(variable: &str) -> bool {
 }
 
 pub(super) fn apply_jvm_flags(merge: &mut Merge<'_>) {
-    let options = merge.properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let options = merge.properties.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert();
     let flags = Flags::read(&merge.environment(), &options);
     flags.options.iter().for_each(|option| merge.offer(option.variable, option.name, &option.value));
     if listeners::with_metrics(&merge.properties).iter().any(|endpoint| endpoint.protocol != SecurityProtocol::Plaintext) {

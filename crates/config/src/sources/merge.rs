@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
 
+use milena_support::CollectByInsert;
+
 use super::{Notice, Refusal, SourceError, Sources, kafka_variables, synonyms};
 use crate::environment::Names;
 use crate::properties::Properties;
@@ -45,7 +47,7 @@ impl<'a> Merge<'a> {
         sources.apply_overrides(&mut given, &Names::new(&file, &[]))?;
         let mut merge = Self {
             properties: file,
-            variables: sources.environment.iter().cloned().collect(),
+            variables: sources.environment.iter().cloned().collect_by_insert(),
             names: Names::new(&given, sources.environment),
             host,
             notices,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_config::property;
+use milena_support::CollectByInsert;
 use regex::{Regex, RegexBuilder};
 
 pub use self::key::{Key, Kind, Problem};
@@ -84,7 +85,7 @@ impl Config {
     /// The options that start with `prefix`, without it.
     pub fn section(&self, prefix: &str) -> Self {
         let values = self.iter().filter_map(|(name, value)| Some((name.strip_prefix(prefix)?.to_owned(), value.to_owned())));
-        Self { values: values.collect(), secrets: self.secrets.clone() }
+        Self { values: values.collect_by_insert(), secrets: self.secrets.clone() }
     }
 
     /// The error for an option whose value is not `expected`.
@@ -105,7 +106,7 @@ impl Config {
     #[must_use]
     pub fn over(&self, lower: &Self) -> Self {
         let values = lower.values.iter().chain(&self.values).map(|(name, value)| (name.clone(), value.clone()));
-        Self { values: values.collect(), secrets: Arc::new([&self.secrets[..], &lower.secrets].concat()) }
+        Self { values: values.collect_by_insert(), secrets: Arc::new([&self.secrets[..], &lower.secrets].concat()) }
     }
 
     #[doc(hidden)]

@@ -23,6 +23,8 @@ mod violation;
 use std::io::Read;
 use std::path::Path;
 
+use milena_support::CollectByInsert;
+
 pub use self::assignment::Assignment;
 pub use self::column_default::EarlierValue;
 pub use self::currency::{CapturedTable, Checkpoint, Marks};
@@ -64,7 +66,7 @@ pub fn read_file(path: &Path) -> Result<Vec<u8>> {
 
 /// Properties from literals.
 pub fn properties(pairs: &[(&str, &str)]) -> Properties {
-    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect_by_insert()
 }
 
 /// A class name without its package.

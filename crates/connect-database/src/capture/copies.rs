@@ -12,6 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_support::{ByInsert, CollectByInsert};
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -100,9 +101,9 @@ impl Copies {
     /// Without `delay`, it repairs nothing.
     pub(super) fn restore(stored: StoredCopies, delay: Option<Duration>) -> Self {
         let StoredCopies { outlines, outdated, published, request, staged, has_followed_cascades, .. } = stored;
-        let outlines = BTreeMap::from_iter(outlines.into_iter().filter(|_| delay.is_some()));
-        let suspects = outlines.keys().cloned().collect();
-        let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect();
+        let outlines = BTreeMap::by_insert(outlines.into_iter().filter(|_| delay.is_some()));
+        let suspects = outlines.keys().cloned().collect_by_insert();
+        let outdated = outdated.into_iter().map(|(table, stored)| (table, Outdated::restore(stored))).collect_by_insert();
         let has_followed_cascades = has_followed_cascades && delay.is_some();
         Self { delay, outlines, outdated, published, request, suspects, staged, has_followed_cascades, ..Self::default() }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_connect_api::support::{EarlierValue, stable_hash};
 use milena_connect_api::{Schema, Type};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use super::table::Column;
@@ -31,9 +32,9 @@ impl Outline {
     pub(super) fn of(columns: &[Column]) -> Self {
         let copied = || columns.iter().filter(|column| column.in_value);
         Self {
-            columns: copied().map(hash).collect(),
+            columns: copied().map(hash).collect_by_insert(),
             has_key: columns.iter().any(|column| column.in_key),
-            kept_forms: Some(copied().filter(|column| column.keeps_form).map(hash).collect()),
+            kept_forms: Some(copied().filter(|column| column.keeps_form).map(hash).collect_by_insert()),
         }
     }
 

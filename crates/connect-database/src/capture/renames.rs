@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_connect_api::{Error, Result};
+use milena_support::CollectByInsert;
 
 use super::selection::TableColumns;
 use super::table::TableName;
@@ -47,7 +48,7 @@ impl Renames {
     }
 
     pub(super) fn on_start(&mut self, rules: &impl Rules, captured: &TableColumns) -> Result<()> {
-        self.present = Some(captured.keys().cloned().collect());
+        self.present = Some(captured.keys().cloned().collect_by_insert());
         // The tables that hide a column come first, so that the others are compared with them.
         let (hiding, others): (Vec<_>, Vec<_>) = captured.iter().partition(|(table, columns)| hides(rules, table, columns));
         hiding.into_iter().chain(others).try_for_each(|(table, columns)| self.on_table(rules, table, columns))?;

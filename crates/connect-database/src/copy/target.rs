@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_connect_api::Result;
 use milena_connect_api::support::Assignment;
+use milena_support::ByInsert;
 
 use super::Address;
 use crate::sink::connection::Connection;
@@ -38,7 +39,7 @@ impl SqlTarget {
         };
         let is_mysql = connection.dialect() == Dialect::MySql;
         let ledger = Ledger::read(&mut connection).await?.0;
-        let names = BTreeSet::from_iter(connection.rows(if is_mysql { MYSQL_NAMES } else { POSTGRES_NAMES }).await?.into_iter().flatten());
+        let names = BTreeSet::by_insert(connection.rows(if is_mysql { MYSQL_NAMES } else { POSTGRES_NAMES }).await?.into_iter().flatten());
         self.connection = Some(connection);
         // MySQL may store names in lower case.
         let exists = |name: &str| names.contains(name) || is_mysql && names.contains(&name.to_lowercase());

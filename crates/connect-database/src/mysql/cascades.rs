@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_connect_api::{ErrorKind, Result};
+use milena_support::CollectByInsert;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error as SqlError, Row};
 
@@ -76,7 +77,7 @@ impl Cascades {
 
     /// The columns of `table` whose updates cascade, in lower case.
     pub(super) fn watched_columns(&self, table: &TableName) -> BTreeSet<String> {
-        self.keys.iter().filter(|key| key.parent == *table).flat_map(ForeignKey::watched_columns).cloned().collect()
+        self.keys.iter().filter(|key| key.parent == *table).flat_map(ForeignKey::watched_columns).cloned().collect_by_insert()
     }
 
     pub(super) fn on_change(&self, server: &MySql, table: &TableName, effect: Effect) {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use milena_connect_api::support::{EarlierValue, lossy_text, stable_hash};
 use milena_connect_api::{Error, Result, Value};
+use milena_support::CollectByInsert;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value as Sql};
 
@@ -70,7 +71,7 @@ pub(super) async fn captured_tables(server: &MySql, connection: &mut Conn) -> Re
         let storage = if is_transactional { Storage::Transactional } else { Storage::NonTransactional };
         (TableName::new(database, table), if is_plain { storage } else { Storage::SystemVersioned })
     });
-    Ok(listed.filter(|(name, _)| server.captures(name)).collect())
+    Ok(listed.filter(|(name, _)| server.captures(name)).collect_by_insert())
 }
 
 /// Empty if the table does not exist.

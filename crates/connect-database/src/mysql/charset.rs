@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use milena_connect_api::{Error, Result};
+use milena_support::CollectByInsert;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
@@ -67,7 +68,7 @@ impl Charsets {
             Err(mysql_async::Error::Server(_)) => connection.query(ids("COLLATIONS")).await,
             listed => listed,
         };
-        Ok(Self { by_name, collations: collations.map_err(error)?.into_iter().collect() })
+        Ok(Self { by_name, collations: collations.map_err(error)?.into_iter().collect_by_insert() })
     }
 
     pub(super) fn named(&self, name: &str) -> Charset {
@@ -98,7 +99,8 @@ impl Charset {
         let listed: Vec<(u32, Option<String>, Option<u32>)> = connection.query(query).await.map_err(error)?;
         // Bytes that are not one character yield null, several characters, or only their valid start.
         let whole = listed.into_iter().filter(|(code, _, length)| *length == Some(code.max(&1).ilog(256) + 1));
-        set.characters.get_or_init(|| whole.filter_map(|(code, text, _)| Some((code, mapped(code, text?.parse().ok()?)?))).collect());
+        set.characters
+            .get_or_init(|| whole.filter_map(|(code, text, _)| Some((code, mapped(code, text?.parse().ok()?)?))).collect_by_insert());
         Ok(())
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use super::statement::{Token, table_name, tokens};
 use crate::capture::table::TableName;
 
@@ -76,19 +78,19 @@ pub(super) fn reached(keys: &[ForeignKey], table: &TableName, effect: Effect) ->
         let passed = keys.iter().filter(|key| key.parent == *parent).filter_map(|key| Some((&key.child, key.pass_on(&effect)?)));
         open.extend(passed.filter(|step| seen.insert(step.clone())));
     }
-    seen.into_iter().map(|(table, _)| table.clone()).collect()
+    seen.into_iter().map(|(table, _)| table.clone()).collect_by_insert()
 }
 
 /// The tables that a delete from `table` or any update of it can change.
 pub(super) fn descendants(keys: &[ForeignKey], table: &TableName) -> BTreeSet<TableName> {
     let watched = keys.iter().filter(|key| key.parent == *table).flat_map(ForeignKey::watched_columns);
-    &reached(keys, table, Effect::Delete) | &reached(keys, table, Effect::Update(watched.cloned().collect()))
+    &reached(keys, table, Effect::Delete) | &reached(keys, table, Effect::Update(watched.cloned().collect_by_insert()))
 }
 
 /// The names in the first parentheses.
 fn columns(tokens: &[Token]) -> BTreeSet<String> {
     let list = tokens.iter().skip_while(|token| **token != Token::Symbol('(')).take_while(|token| **token != Token::Symbol(')'));
-    list.filter_map(Token::name).map(str::to_lowercase).collect()
+    list.filter_map(Token::name).map(str::to_lowercase).collect_by_insert()
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use milena_connect_api::support::ForeignOption;
 use milena_connect_api::{Config, Error, Key, Problem, Result};
+use milena_support::CollectByInsert;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
@@ -257,7 +258,7 @@ fn endpoint(config: &Config) -> Result<Endpoint> {
 async fn variables(connection: &mut Conn) -> Result<BTreeMap<String, String>> {
     let names = "Variable_name LIKE '%bin%' OR Variable_name IN \
         ('gtid_mode', 'innodb_native_foreign_keys', 'lower_case_table_names', 'server_id', 'server_uuid', 'version')";
-    Ok(connection.query(format!("SHOW GLOBAL VARIABLES WHERE {names}")).await.map_err(error)?.into_iter().collect())
+    Ok(connection.query(format!("SHOW GLOBAL VARIABLES WHERE {names}")).await.map_err(error)?.into_iter().collect_by_insert())
 }
 
 fn check_variables(variables: &BTreeMap<String, String>) -> Result<()> {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_connect_api::{Error, Result};
+use milena_support::CollectByInsert;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Row};
 use tokio::time::Instant;
@@ -120,7 +121,7 @@ async fn owned_gtids(connection: &mut Conn) -> Result<BTreeSet<String>> {
         .split([',', ':'])
         .filter(|part| part.contains('#'))
         .map(|part| part.trim().to_owned())
-        .collect())
+        .collect_by_insert())
 }
 
 async fn variable(connection: &mut Conn, name: &str) -> Result<String> {
@@ -128,5 +129,5 @@ async fn variable(connection: &mut Conn, name: &str) -> Result<String> {
 }
 
 async fn statuses(connection: &mut Conn, pattern: &str) -> Result<BTreeMap<String, String>> {
-    Ok(connection.query(format!("SHOW STATUS LIKE '{pattern}'")).await.map_err(error)?.into_iter().collect())
+    Ok(connection.query(format!("SHOW STATUS LIKE '{pattern}'")).await.map_err(error)?.into_iter().collect_by_insert())
 }

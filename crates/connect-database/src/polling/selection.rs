@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_connect_api::{Config, Error, ErrorKind, Planner, Properties, Result};
+use milena_support::ByInsert;
 
 use super::options::Settings;
 use super::server;
@@ -111,7 +112,7 @@ fn divide(tables: &[TableName], max_tasks: usize) -> Result<Vec<Properties>> {
     let count = tables.len().clamp(1, max_tasks);
     let task = |index| {
         let own: Vec<&TableName> = tables.iter().skip(index).step_by(count).collect();
-        Ok(Properties::from([(ASSIGNED.to_owned(), serde_json::to_string(&own).map_err(Error::failed)?)]))
+        Ok(Properties::by_insert([(ASSIGNED.to_owned(), serde_json::to_string(&own).map_err(Error::failed)?)]))
     };
     (0..count).map(task).collect()
 }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use milena_connect_api::{Error, Result};
-use milena_support::lock;
+use milena_support::{ByInsert, CollectByInsert, lock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -172,7 +172,7 @@ impl Coverage {
         let logged = std::mem::take(&mut *self.logged());
         catalog.withdraw_tables().await?;
         let mut current = Reading::read(catalog, publication).await?;
-        let unpublished = BTreeSet::from_iter(current.tables.iter().filter(|(_, entry)| entry.is_unpublished()).map(|(oid, _)| *oid));
+        let unpublished = BTreeSet::by_insert(current.tables.iter().filter(|(_, entry)| entry.is_unpublished()).map(|(oid, _)| *oid));
         let mut refused = BTreeMap::new();
         let needs_change = |entry: &Entry| entry.is_unpublished() || entry.identity.is_empty() && current.captured_as(entry).is_some();
         if self.adds_tables && current.tables.values().any(needs_change) {
@@ -216,7 +216,7 @@ impl Coverage {
             settings.copies().uncovered = current.uncovered(&refused);
         }
         let doubted = current.tables.values().filter(|entry| matches!(entry.rewrite, Some(Rewrite::Unexplained(_))));
-        settings.copies().on_compared(streamed_ms, doubted.map(|entry| entry.name.clone()).collect());
+        settings.copies().on_compared(streamed_ms, doubted.map(|entry| entry.name.clone()).collect_by_insert());
         current.store(settings);
         *self.latest() = Some(current);
         Ok(())
@@ -225,9 +225,11 @@ impl Coverage {
     /// A table that was created, filled and attached between two readings looks like a new partition.
     async fn report_filled_partitions(&self, catalog: &Catalog, current: &Reading) {
         let stored = || {
-            serde_json::from_str::<Reading>(&catalog.settings.definitions.get()?).ok().map(|reading| reading.tables.into_keys().collect())
+            serde_json::from_str::<Reading>(&catalog.settings.definitions.get()?)
+                .ok()
+                .map(|reading| reading.tables.into_keys().collect_by_insert())
         };
-        let latest = self.latest().as_ref().map(|reading| BTreeSet::from_iter(reading.tables.keys().copied()));
+        let latest = self.latest().as_ref().map(|reading| BTreeSet::by_insert(reading.tables.keys().copied()));
         let known = latest.or_else(stored).unwrap_or_default();
         for (oid, entry) in &current.tables {
             let is_new = !known.contains(oid) && entry.published_as.is_some_and(|parent| known.contains(&parent));
@@ -267,7 +269,7 @@ impl Coverage {
     pub(super) fn columns(&self) -> TableColumns {
         let latest = self.latest();
         let selected = latest.iter().flat_map(|reading| reading.tables.values()).filter(|entry| entry.is_selected);
-        selected.filter_map(|entry| Some((entry.name.clone(), entry.columns.as_ref()?.names()))).collect()
+        selected.filter_map(|entry| Some((entry.name.clone(), entry.columns.as_ref()?.names()))).collect_by_insert()
     }
 
     pub(super) fn on_relation(&self, oid: u32, name: &TableName) {
@@ -376,7 +378,7 @@ impl Reading {
                 refused.get(&entry.name).map_or("publish it, or exclude it; an unlogged table needs SET LOGGED first", String::as_str);
             (entry.name.clone(), Uncovered { cause: "the publication lacks it".to_owned(), remedy: remedy.to_owned() })
         };
-        self.tables.values().filter(|entry| self.lacks_changes_of(entry)).map(describe).collect()
+        self.tables.values().filter(|entry| self.lacks_changes_of(entry)).map(describe).collect_by_insert()
     }
 
     fn newly_unpublished<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TableName> {

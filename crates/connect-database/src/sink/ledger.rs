@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use milena_connect_api::support::lossy_text;
 use milena_connect_api::{Error, Result, Schema, SinkRecord, Type};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use super::connection::{Connection, no_data_error};
@@ -208,7 +209,11 @@ impl Layout {
 
     pub(super) fn of(dialect: Dialect, cells: &[Cell]) -> Self {
         let types = |in_key| {
-            cells.iter().filter(|cell| cell.in_key == in_key).map(|cell| (cell.column.clone(), dialect.column_type(cell))).collect()
+            cells
+                .iter()
+                .filter(|cell| cell.in_key == in_key)
+                .map(|cell| (cell.column.clone(), dialect.column_type(cell)))
+                .collect_by_insert()
         };
         Self { key: types(true), values: types(false), omitted: BTreeMap::new() }
     }

@@ -46,6 +46,7 @@ use milena_connect_api::{
     Config, Connector, Error, Feedback, FlushReason, Key, Problem, Result, Sink, SinkConnector, SinkOffsets, SinkRecord, TaskContext,
     TopicPartition,
 };
+use milena_support::CollectByInsert;
 
 use self::batch::{Planned, Refused};
 use self::connection::Connection;
@@ -137,7 +138,7 @@ impl SinkConnector for JdbcSink {
             rules: Rules::new(&url, settings),
             url,
             idle_limit,
-            topics: task.config.list("topics").into_iter().map(str::to_owned).collect(),
+            topics: task.config.list("topics").into_iter().map(str::to_owned).collect_by_insert(),
             tolerates_errors: task.config.is("errors.tolerance", "all"),
             skipped: task.config.list("errors.skip.records").into_iter().map(str::to_owned).collect(),
             partitioned: BTreeSet::new(),
@@ -197,7 +198,7 @@ impl Sink for Task {
     async fn flush(&mut self, consumed: &SinkOffsets, _: FlushReason) -> Result<SinkOffsets> {
         let written =
             |(partition, next): (&TopicPartition, &i64)| (partition.clone(), *self.unwritten.get(partition).unwrap_or(next).min(next));
-        let mut offsets = consumed.iter().map(written).collect();
+        let mut offsets = consumed.iter().map(written).collect_by_insert();
         self.postponed.hold_back(&mut offsets);
         let due = self.positions.due(&offsets);
         if !due.is_empty() {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use milena_connect_api::support::{Loss, TableDefinition, is_partial_row, unlogged_fields};
 use milena_connect_api::{Data, Error, Record, Result, Schema, SinkRecord, Struct, Type, Value};
+use milena_support::CollectByInsert;
 
 use super::ledger::{Layout, Receipt};
 use super::naming::Target;
@@ -179,7 +180,7 @@ impl Rules {
         let fields = self.definition(record).map(|definition| definition.row.fields()).unwrap_or_default();
         let omitted = fields.iter().filter(|field| columns.cells.iter().all(|cell| cell.column != field.name));
         Layout {
-            omitted: omitted.map(|field| (field.name.clone(), record.topic.to_string())).collect(),
+            omitted: omitted.map(|field| (field.name.clone(), record.topic.to_string())).collect_by_insert(),
             ..Layout::of(self.dialect, &columns.cells)
         }
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use milena_connect_api::support::{Loss, WHOLE_KEY};
 use milena_connect_api::{Record, Result, Schema, SinkRecord, Struct, TopicPartition, Type, Value};
+use milena_support::CollectByInsert;
 
 use super::naming::{NameFormat, Target};
 use super::operation::{Action, Rules};
@@ -54,7 +55,7 @@ impl Tombstones {
             Some(tables) => tables.first().filter(|_| tables.len() == 1).cloned(),
             None => named_by_key(rules, record),
         };
-        orphans.into_iter().map(|index| (index, table(&records[index].record))).collect()
+        orphans.into_iter().map(|index| (index, table(&records[index].record))).collect_by_insert()
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use http::Method;
 use milena_connect_api::{Error, Properties, Result};
+use milena_support::ByInsert;
 use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
 use object_store::client::HttpRequest;
 use tokio::sync::Mutex;
@@ -55,7 +56,7 @@ impl Auth {
             return Err(Error::config("the signing region and name may have only letters, digits and hyphens"));
         }
         let source = if properties.contains_key("rest.access-key-id") { "rest" } else { "s3" };
-        let mut keys = Properties::from([("client.region".to_owned(), region.clone())]);
+        let mut keys = Properties::by_insert([("client.region".to_owned(), region.clone())]);
         for name in ["access-key-id", "secret-access-key", "session-token"] {
             keys.extend(properties.get(&format!("{source}.{name}")).map(|value| (format!("s3.{name}"), value.clone())));
         }

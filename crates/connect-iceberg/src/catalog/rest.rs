@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use http::{Method, StatusCode};
 use milena_connect_api::{Error, Json, Properties, Result, json};
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 use object_store::client::HttpRequest;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use tokio::sync::OnceCell;
@@ -57,7 +57,7 @@ impl Rest {
             if !config.is_object() {
                 return Err(Error::failed(format_args!("{} is not an Iceberg REST catalog", self.uri)));
             }
-            Ok(strings(&config["defaults"]).chain(self.properties.clone()).chain(strings(&config["overrides"])).collect())
+            Ok(strings(&config["defaults"]).chain(self.properties.clone()).chain(strings(&config["overrides"])).collect_by_insert())
         };
         self.merged.get_or_try_init(fetch).await
     }

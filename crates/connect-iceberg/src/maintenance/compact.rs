@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_connect_api::{ErrorKind, Result};
+use milena_support::ByInsert;
 
 use super::Run;
 use super::moves::Moves;
@@ -203,7 +204,7 @@ impl<'a> Compaction<'a> {
 fn new_entries<'a>(contents: &'a Contents, mut entries: Vec<Entry>, removed: &BTreeSet<&str>) -> Option<(Vec<Entry>, BTreeSet<&'a str>)> {
     let is_small = |manifest: &Manifest| manifest.length < SMALL_MANIFEST_BYTES && manifest.live_files() < 1000;
     let small = Vec::from_iter(contents.0.iter().map(|(manifest, _)| manifest).filter(|manifest| is_small(manifest)));
-    let kinds = BTreeSet::from_iter(small.iter().map(|manifest| (manifest.has_deletes, manifest.spec_id)));
+    let kinds = BTreeSet::by_insert(small.iter().map(|manifest| (manifest.has_deletes, manifest.spec_id)));
     if entries.is_empty() && removed.is_empty() && small.len() <= kinds.len() + MAX_SPARE_MANIFESTS {
         return None;
     }
@@ -220,7 +221,7 @@ fn new_entries<'a>(contents: &'a Contents, mut entries: Vec<Entry>, removed: &BT
 /// Returns false if a writer has done more since `base` than add rows and deletes.
 async fn commit(run: &Run<'_>, base: &Table, contents: &Contents, mut rewrite: Rewrite<'_>) -> Result<bool> {
     let base_number = base.metadata.head().map_or(0, |head| head.sequence_number);
-    let mut checked = BTreeSet::from_iter(contents.0.iter().map(|(manifest, _)| manifest.path.clone()));
+    let mut checked = BTreeSet::by_insert(contents.0.iter().map(|(manifest, _)| manifest.path.clone()));
     let mut draft = Draft::write(base, rewrite.operation, rewrite.entries.clone()).await?;
     let _turn = run.handle.commit_turn.lock().await;
     let mut attempts = Attempts::default();
@@ -230,7 +231,7 @@ async fn commit(run: &Run<'_>, base: &Table, contents: &Contents, mut rewrite: R
             return Ok(true);
         }
         let mut manifests = snapshot::manifests(&table, table.metadata.head()).await?;
-        let current = BTreeSet::from_iter(manifests.iter().map(|manifest| manifest.path.clone()));
+        let current = BTreeSet::by_insert(manifests.iter().map(|manifest| manifest.path.clone()));
         // A rollback can remove the deletes that an earlier attempt has moved.
         let is_empty = |path: &String| contents.0.iter().any(|(manifest, _)| manifest.path == *path && manifest.live_files() == 0);
         if checked.difference(&current).any(|path| !is_empty(path)) {

@@ -2,6 +2,7 @@
 
 use milena_connect_api::support::{EarlierValue, Violation};
 use milena_connect_api::{Error, ErrorKind, Result, SinkRecord, Value};
+use milena_support::ByInsert;
 
 use super::TableWriter;
 use crate::buffer::Files;
@@ -125,7 +126,7 @@ impl TableWriter {
     }
 
     fn with_properties(&self, schema: Schema, spec: Spec) -> Definition {
-        let mut properties = Properties::from_iter(NEW_TABLE.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let mut properties = Properties::by_insert(NEW_TABLE.map(|(name, value)| (name.to_owned(), value.to_owned())));
         properties.extend(self.context.settings.create_properties.clone());
         Definition { schema, spec, properties }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use milena_connect_api::support::{RepairMark, TableDefinition};
 use milena_connect_api::{Error, Result, SinkRecord};
+use milena_support::ByInsert;
 
 use super::replacement::with_optional_new_keys;
 use super::{Context, TableWriter};
@@ -37,7 +38,7 @@ impl TableWriter {
         self.commit_pending().await?;
         let loaded = self.loaded();
         let Stage { path, .. } = Stage::create(self.context.clone(), &loaded.table, schema, &loaded.offsets).await?;
-        let update = Update::Properties(Properties::from([(stage::PROPERTY.to_owned(), path.clone())]));
+        let update = Update::Properties(Properties::by_insert([(stage::PROPERTY.to_owned(), path.clone())]));
         let mut attempts = Attempts::default();
         while stage::path_of(&self.loaded().table.metadata) != Some(&path) {
             self.update(&update, &mut attempts).await?;
@@ -68,7 +69,7 @@ impl TableWriter {
         self.require_keys(strict).await?;
         self.is_in_doubt = false;
         tracing::info!(table = %self.name(), ?mark, "table_repair_ended");
-        let kept = BTreeSet::from_iter(rows.0.into_iter().flat_map(|(_, entries)| entries).map(|entry| entry.file.path));
+        let kept = BTreeSet::by_insert(rows.0.into_iter().flat_map(|(_, entries)| entries).map(|entry| entry.file.path));
         if let Err(error) = stage.remove(&staged.table, &kept).await {
             // Maintenance removes them as orphans.
             tracing::warn!(table = %self.name(), %error, "table_stage_not_removed");

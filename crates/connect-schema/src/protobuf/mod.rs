@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use milena_connect_api::support::avro::{field_name, is_name};
 use milena_connect_api::support::simple_name;
 use milena_connect_api::{Error, Result, Schema, Type};
+use milena_support::CollectByInsert;
 
 pub(crate) use self::numbering::Numbering;
 pub(crate) use self::read::{connect_schema, read};
@@ -51,7 +52,7 @@ impl Printer<'_> {
     }
 
     fn message<'a>(&mut self, full_name: &str, fields: impl Iterator<Item = (&'a str, &'a Schema)> + Clone) -> Result<String> {
-        let mut taken: BTreeSet<String> = fields.clone().map(|(name, _)| name.to_owned()).collect();
+        let mut taken: BTreeSet<String> = fields.clone().map(|(name, _)| name.to_owned()).collect_by_insert();
         let (mut body, mut nested) = (String::new(), Vec::<(&Schema, String)>::new());
         let mut numbers = self.numbering.of_message(full_name);
         for (field, schema) in fields {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use chrono::NaiveDate;
 use milena_connect_api::{Decimal, Error, Json, Result, Schema, Struct, Type, Value};
+use milena_support::CollectByInsert;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage, Value as Wire};
 
 use super::{DATE, DECIMAL, TIME, TIMESTAMP, wrapped};
@@ -42,7 +43,7 @@ fn parameters(field: &FieldDescriptor) -> BTreeMap<String, String> {
     let meta = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta");
     let params = meta.and_then(|(_, meta)| meta.as_message()?.get_field_by_name("params"));
     let entries = params.iter().filter_map(|params| params.as_map()).flatten();
-    entries.filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value.as_str()?.to_owned()))).collect()
+    entries.filter_map(|(name, value)| Some((name.as_str()?.to_owned(), value.as_str()?.to_owned()))).collect_by_insert()
 }
 
 fn field_schema(field: &FieldDescriptor, mapping: &mut Mapping, depth: usize) -> Result<Schema> {
@@ -134,7 +135,7 @@ fn member(message: &DynamicMessage, field: &FieldDescriptor, schema: &Schema) ->
         }
         (Wire::Map(entries), Type::Map(keys, values)) => {
             let (key_field, value_field) = entry_fields()?;
-            let sorted: BTreeMap<_, _> = entries.iter().collect();
+            let sorted: BTreeMap<_, _> = entries.iter().collect_by_insert();
             let pairs = sorted
                 .into_iter()
                 .map(|(key, value)| Ok((single(&key.clone().into(), &key_field, keys)?, single(value, &value_field, values)?)));
@@ -186,7 +187,8 @@ fn json(wire: &Wire) -> Json {
             (None, _) => Json::Null,
         },
         Wire::Map(entries) => {
-            let sorted: BTreeMap<_, _> = entries.iter().filter_map(|(key, value)| Some((key.as_str()?.to_owned(), json(value)))).collect();
+            let sorted: BTreeMap<_, _> =
+                entries.iter().filter_map(|(key, value)| Some((key.as_str()?.to_owned(), json(value)))).collect_by_insert();
             Json::Object(sorted.into_iter().collect())
         }
         Wire::List(items) => items.iter().map(json).collect(),

@@ -6,6 +6,7 @@ use milena_client::admin::Admin;
 use milena_client::{ClientConfig, CommittedOffset, Consumer, ConsumerConfig, Producer, ProducerConfig, TopicPartition};
 use milena_config::providers::Host;
 use milena_security::{SystemHost, apply_jvm_flags, replaces_property};
+use milena_support::CollectByInsert;
 
 use super::Properties;
 use crate::{Config, Error, Result};
@@ -65,7 +66,7 @@ impl ClientProperties {
     /// Takes the declarations among the `worker`'s own options.
     pub(crate) fn with_providers(mut self, worker: &Config) -> Self {
         let declarations = worker.iter().filter(|(name, _)| milena_config::providers::is_declaration(name));
-        self.1 = Arc::new(declarations.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+        self.1 = Arc::new(declarations.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert());
         self
     }
 

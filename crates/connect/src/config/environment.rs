@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use milena_support::CollectByInsert;
+
 use super::read_properties;
 use crate::runtime::settings::{Mode, is_option};
 use crate::{Error, Properties, Result};
@@ -65,7 +67,7 @@ fn unprefixed(variables: &BTreeMap<String, String>) -> Properties {
         return Properties::new();
     }
     let given = UNPREFIXED.iter().filter_map(|(variable, name)| Some((*name, variables.get(*variable)?.as_str())));
-    UNPREFIXED_DEFAULTS.iter().copied().chain(given).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    UNPREFIXED_DEFAULTS.iter().copied().chain(given).map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert()
 }
 
 /// One underscore stands for a dot, two for an underscore, and three for a hyphen.

@@ -7,6 +7,8 @@ pub(crate) mod providers;
 
 use std::path::Path;
 
+use milena_support::{ByInsert, CollectByInsert};
+
 #[cfg(test)]
 pub(crate) use milena_connect_api::support::properties;
 pub(crate) use milena_connect_api::support::{HIDDEN, MAX_CONFIG_BYTES, read_file};
@@ -24,7 +26,7 @@ pub(crate) fn parse_properties(path: &Path, bytes: &[u8]) -> Result<Properties> 
     for notice in notices {
         tracing::warn!(path = %path.display(), %notice, "properties_file_notice");
     }
-    Ok(parsed.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+    Ok(parsed.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect_by_insert())
 }
 
 /// Describes what precedes the JSON object of a connector file, which would otherwise be read as properties without a class.
@@ -51,5 +53,5 @@ pub(crate) fn properties_from_json(json: &serde_json::Value) -> Result<Propertie
         Json::Bool(_) | Json::Number(_) => Ok((name.clone(), value.to_string())),
         _ => Err(Error::config(format_args!("the value of {name} must be a string, a number or a boolean"))),
     };
-    object.iter().filter(|(_, value)| !value.is_null()).map(entry).collect()
+    object.iter().filter(|(_, value)| !value.is_null()).map(entry).collect::<Result<Vec<_>>>().map(ByInsert::by_insert)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{ConsumerRecord, ErrorCode, SeekTo};
 use milena_connect_api::support::{Assignment, RepairMark};
+use milena_support::ByInsert;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Plan;
@@ -114,7 +115,7 @@ impl Cluster {
             sleep(TRIM_INTERVAL).await;
             let round = async {
                 let committed = self.admin.list_group_offsets(&self.group()).await?;
-                let mut due = BTreeMap::from_iter(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)));
+                let mut due = BTreeMap::by_insert(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)));
                 due.retain(|partition, offset| trimmed.get(partition) != Some(&*offset));
                 self.admin.try_delete_records(&due).await?.all()?;
                 Ok::<_, Error>(due)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use milena_connect_api::support::{OutdatedTable, Violation};
+use milena_support::ByInsert;
 
 use crate::runtime::troubles::Trouble;
 use crate::{Error, ErrorKind};
@@ -85,7 +86,7 @@ impl Status {
                 Problem::Table(Side::Target, _) | Problem::Task(..) | Problem::Unmeasured(_) => blocks_all = true,
             }
         }
-        let behind = BTreeSet::from_iter(self.tables.iter().filter(|table| table.as_of_ms < Some(goal_ms)).map(|table| &table.name));
+        let behind = BTreeSet::by_insert(self.tables.iter().filter(|table| table.as_of_ms < Some(goal_ms)).map(|table| &table.name));
         if !blocks_all && (behind.is_empty() || !behind.is_subset(&blocked)) {
             return Ending::Pending;
         }

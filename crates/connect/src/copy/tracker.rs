@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_connect_api::support::{Checkpoint, Marks, OutdatedTable};
+use milena_support::ByInsert;
 
 use super::status::{Problem, Side, State, Status, TableStatus};
 use crate::Error;
@@ -79,7 +80,7 @@ impl Tracker {
 
     fn follow(&mut self, checkpoint: &Checkpoint, sample: &Sample) {
         let tables = self.tables.get_or_insert_default();
-        let names = BTreeSet::from_iter(checkpoint.tables.iter().map(|table| &table.name));
+        let names = BTreeSet::by_insert(checkpoint.tables.iter().map(|table| &table.name));
         tables.retain(|name, _| names.contains(name));
         // The sink passes the records of a table that it has found to be lost.
         let is_trusted = sample.failure.is_none() && sample.target_outdated.is_empty();

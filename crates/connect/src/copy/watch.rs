@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_client::admin::OffsetSpec;
 use milena_connect_api::support::{Checkpoint, OutdatedTable, wall_clock_ms};
+use milena_support::CollectByInsert;
 use tokio::time::{Instant, timeout};
 
 use super::Running;
@@ -81,7 +82,7 @@ impl<'a> Watch<'a> {
         }
         let sink = metrics.work_of(&plan.sink["name"]);
         let first_partitions = sink.applied.into_iter().filter(|(partition, _)| partition.partition() == 0);
-        sample.applied = first_partitions.map(|(partition, offset)| (partition.topic().to_owned(), offset)).collect();
+        sample.applied = first_partitions.map(|(partition, offset)| (partition.topic().to_owned(), offset)).collect_by_insert();
         sample.target_outdated = sink.outdated;
         let side = |connector: &String| if *connector == plan.sink["name"] { Side::Target } else { Side::Source };
         sample.troubles = metrics.troubles().into_iter().map(|(connector, trouble)| (side(&connector), trouble)).collect();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
@@ -105,8 +106,8 @@ impl Task {
     /// Finds the files of stored offsets by their inodes, also if they were renamed within their directory meanwhile.
     fn resume(&mut self, stored: Vec<(FileId, Progress)>) -> Result<()> {
         let mut listing = self.matches()?;
-        let matched: BTreeSet<FileId> = listing.keys().copied().collect();
-        let directories: BTreeSet<_> = stored.iter().map(|(_, progress)| directory(&progress.path)).collect();
+        let matched: BTreeSet<FileId> = listing.keys().copied().collect_by_insert();
+        let directories: BTreeSet<_> = stored.iter().map(|(_, progress)| directory(&progress.path)).collect_by_insert();
         listing.extend(directories.into_iter().flat_map(list_directory));
         for (id, progress) in &stored {
             // Device numbers can change across reboots.
@@ -282,7 +283,7 @@ fn directory(path: &str) -> &Path {
 }
 
 fn list_directory(directory: &Path) -> Listing {
-    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|entry| text_file(entry.path())).collect()
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|entry| text_file(entry.path())).collect_by_insert()
 }
 
 fn text_file(path: PathBuf) -> Option<(FileId, (PathBuf, Metadata))> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, ConfigResource};
 use milena_client::{Consumer, ConsumerRecord, SeekTo, TimestampType};
+use milena_support::CollectByInsert;
 
 use super::checkpoint::start_offsets;
 use super::file::{CHECKPOINT, Plan, SOURCE};
@@ -69,7 +70,7 @@ impl fmt::Display for Comparison {
 pub(super) async fn flow(plan: &Plan, comparison: &mut Comparison) -> Result<()> {
     let (Some(records), Some(groups)) = (plan.connectors.get(SOURCE), plan.connectors.get(CHECKPOINT)) else { return Ok(()) };
     let keys = [Setup::keys(plan.plugins.connector(SOURCE)?), Setup::keys(plan.plugins.connector(CHECKPOINT)?)].concat();
-    let mut options: crate::Properties = records.clone().into_iter().chain(groups.clone()).collect();
+    let mut options: crate::Properties = records.clone().into_iter().chain(groups.clone()).collect_by_insert();
     options.insert("name".to_owned(), plan.name.clone());
     let flow = Flow::new(&Providers::new(&plan.worker)?.resolve(&options)?.checked(&keys)?, &plan.clients)?;
     if !flow.config.list("transforms").is_empty() {
@@ -266,7 +267,13 @@ impl Reader {
         if is_share {
             return start_offsets(&self.admin, group).await;
         }
-        Ok(self.admin.list_group_offsets(group).await?.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect())
+        Ok(self
+            .admin
+            .list_group_offsets(group)
+            .await?
+            .into_iter()
+            .map(|(partition, committed)| (partition, committed.offset))
+            .collect_by_insert())
     }
 }
 

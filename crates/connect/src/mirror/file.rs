@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use milena_support::CollectByInsert;
+
 use super::flow::{CLUSTERS, Flow, TOPICS};
 use super::{monitor, options};
 use crate::config::clients::is_connection_property;
@@ -52,7 +54,8 @@ impl File {
                     aliases.join(", ")
                 )));
             }
-            let (is_flow, alone) = (scope.contains("->"), Config::new([(option.to_owned(), value.clone())].into(), &[]));
+            let (is_flow, alone) =
+                (scope.contains("->"), Config::new([(option.to_owned(), value.clone())].into_iter().collect_by_insert(), &[]));
             if let Some(problem) = options::problems(&alone).pop().filter(|_| option != "enabled") {
                 return Err(Error::config(problem.message).context(name));
             }
@@ -131,12 +134,12 @@ impl File {
             config.remove("name");
             (class, config)
         };
-        Ok(Plan { connectors: classes.iter().copied().map(connector).collect(), name, worker, clients: resolved, plugins })
+        Ok(Plan { connectors: classes.iter().copied().map(connector).collect_by_insert(), name, worker, clients: resolved, plugins })
     }
 
     /// The worker runs in the target cluster, under the names that MirrorMaker uses.
     fn worker_options(&self, source: &str, target: &str) -> Properties {
-        let mut worker: Properties = [("group.id".to_owned(), format!("{source}-mm2"))].into();
+        let mut worker: Properties = [("group.id".to_owned(), format!("{source}-mm2"))].into_iter().collect_by_insert();
         for (kind, topic) in [("config", "configs"), ("offset", "offsets"), ("status", "status")] {
             worker.insert(format!("{kind}.storage.topic"), format!("mm2-{topic}.{source}.internal"));
         }
@@ -208,12 +211,12 @@ impl File {
 
     /// A later scope overrides an earlier one.
     fn merged(&self, scopes: &[&str]) -> Properties {
-        scopes.iter().filter_map(|scope| self.scopes.get(*scope)).flat_map(Properties::clone).collect()
+        scopes.iter().filter_map(|scope| self.scopes.get(*scope)).flat_map(Properties::clone).collect_by_insert()
     }
 }
 
 fn prefixed(options: &Properties, prefix: &str, wanted: impl Fn(&str) -> bool) -> Properties {
-    options.iter().filter(|(name, _)| wanted(name)).map(|(name, value)| (format!("{prefix}{name}"), value.clone())).collect()
+    options.iter().filter(|(name, _)| wanted(name)).map(|(name, value)| (format!("{prefix}{name}"), value.clone())).collect_by_insert()
 }
 
 fn is_client_option(option: &str) -> bool {

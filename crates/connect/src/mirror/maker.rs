@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -57,7 +58,7 @@ impl MirrorMaker {
     async fn start_flows(properties: &Properties, targets: &[String]) -> Result<Self> {
         let file = File::parse(properties)?;
         let plans = file.plans(targets)?;
-        let flows = watch::Sender::new(plans.iter().map(|plan| (plan.name.clone(), FlowState::Starting)).collect::<Flows>());
+        let flows = watch::Sender::new(plans.iter().map(|plan| (plan.name.clone(), FlowState::Starting)).collect_by_insert::<Flows>());
         let listeners = match file.listener_options()? {
             Some(config) => Some(Listeners::bind(&config).await.map_err(|error| error.context(monitor::LISTENERS))?),
             None => None,

@@ -11,7 +11,7 @@ use milena_client::admin::{
 };
 use milena_config::topic::{PROTECTION, is_site_option};
 use milena_config::transfer::{Copier, Platform};
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 use regex::Regex;
 
 use super::flow::{End, Flow, SECONDS, TopicFilter};
@@ -139,9 +139,10 @@ impl Mirror<'_> {
         }
         let count = planner.max_tasks().min(partitions.len());
         let share = |task| partitions.iter().skip(task).step_by(count).map(String::as_str).collect::<Vec<_>>().join(",");
-        let mut tasks: Vec<Properties> = (0..count).map(|task| [(ASSIGNED_PARTITIONS.to_owned(), share(task))].into()).collect();
+        let mut tasks: Vec<Properties> =
+            (0..count).map(|task| [(ASSIGNED_PARTITIONS.to_owned(), share(task))].into_iter().collect_by_insert()).collect();
         if let Some(first) = tasks.first_mut().filter(|_| !refused.is_empty()) {
-            let shown: BTreeMap<_, _> = refused.into_iter().take(MAX_SHOWN_TOPICS).collect();
+            let shown: BTreeMap<_, _> = refused.into_iter().take(MAX_SHOWN_TOPICS).collect_by_insert();
             first.insert(REFUSED_TOPICS.to_owned(), serde_json::json!(shown).to_string());
         }
         planner.set_tasks(tasks);
@@ -182,7 +183,7 @@ impl Mirror<'_> {
     async fn target_option_names(&self) -> Result<Option<BTreeSet<String>>> {
         let topics: Vec<_> = self.target.list_topics().await?.iter().take(10).map(|topic| ConfigResource::topic(&topic.name)).collect();
         let entries = self.target.describe_configs(&topics).await?.into_values().flatten().next();
-        Ok(entries.map(|entries| entries.into_iter().map(|entry| entry.name).collect()))
+        Ok(entries.map(|entries| entries.into_iter().map(|entry| entry.name).collect_by_insert()))
     }
 
     async fn sync_options(&self) -> Result<()> {
@@ -284,7 +285,7 @@ impl Mirror<'_> {
                 let value = Copier::Mirror.value(platform, &entry.name, entry.value.as_deref()?)?.to_owned();
                 Some((entry.name, value))
             };
-            let copied = |entries: Vec<_>| entries.into_iter().filter(is_copied).filter_map(translated).collect();
+            let copied = |entries: Vec<_>| entries.into_iter().filter(is_copied).filter_map(translated).collect_by_insert();
             options.insert(topic.name, entries.map(copied));
         }
         Ok(options)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::extract::{Path, State};
+use milena_support::CollectByInsert;
 use serde_json::{Value as Json, json};
 
 use super::{Body, Failure, Query, Reply, Worker, has, ok};
@@ -56,9 +57,9 @@ pub(super) async fn validate(State(shared): Worker, Path(class): Path<String>, B
         .enumerate()
         .map(|(order, key)| json!({ "definition": definition(order, key), "value": value(key.name, Some(key)) }));
     let others: BTreeSet<_> =
-        problems.iter().map(|problem| &problem.option).filter(|name| setup.keys.iter().all(|key| key.name != *name)).collect();
+        problems.iter().map(|problem| &problem.option).filter(|name| setup.keys.iter().all(|key| key.name != *name)).collect_by_insert();
     let configs: Vec<_> = defined.chain(others.into_iter().map(|name| json!({ "definition": null, "value": value(name, None) }))).collect();
-    let groups: BTreeSet<_> = setup.keys.iter().map(group).collect();
+    let groups: BTreeSet<_> = setup.keys.iter().map(group).collect_by_insert();
     ok(json!({ "name": setup.plugin.class, "error_count": problems.len(), "groups": groups, "configs": configs }))
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_connect_api::support::PartitionState;
+use milena_support::ByInsert;
 use tokio::time::Instant;
 
 use super::job::Restarts;
@@ -56,7 +57,8 @@ pub(super) fn with_remedy(partition: &TopicPartition, offset: Option<i64>, error
 impl Halts {
     pub(crate) fn new(config: &Config) -> Result<Self> {
         let parse = |text: &str| text.split_once('@').and_then(|(name, offset)| parse_partition(name).zip(offset.parse().ok()));
-        let skippable: Option<_> = config.list(SKIP_RECORDS.name).into_iter().map(parse).collect();
+        let skippable: Option<_> =
+            config.list(SKIP_RECORDS.name).into_iter().map(parse).collect::<Option<Vec<_>>>().map(ByInsert::by_insert);
         let skippable = skippable.ok_or_else(|| config.invalid(SKIP_RECORDS.name, "records such as orders-0@17, separated by commas"))?;
         Ok(Self { config: config.clone(), skippable, stopped: BTreeMap::new() })
     }

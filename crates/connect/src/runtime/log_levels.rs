@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 use serde::Serialize;
 
 use crate::{Error, Result, wall_clock_ms};
@@ -30,7 +30,7 @@ impl LogLevels {
     pub(crate) fn new(control: Option<(String, ApplyLevels)>) -> Self {
         let (level, apply) = control.unzip();
         let root = level.map(|level| (ROOT.to_owned(), Level { level: level.to_uppercase(), last_modified: None }));
-        Self { apply, levels: Mutex::new(root.into_iter().collect()) }
+        Self { apply, levels: Mutex::new(root.into_iter().collect_by_insert()) }
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, Level> {

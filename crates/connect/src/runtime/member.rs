@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use milena_client::{ErrorCode, Membership, MembershipConfig};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Notify;
@@ -168,11 +169,11 @@ impl Member {
         self.shared.configs.read_to_end().await?;
         let jobs = self.shared.configs.read(|state| state.jobs());
         let owned = |metadata: &[u8]| serde_json::from_slice(metadata).map(|metadata: Metadata| metadata.owned).unwrap_or_default();
-        let owned = members.into_iter().map(|(member, metadata)| (member, owned(&metadata))).collect();
+        let owned = members.into_iter().map(|(member, metadata)| (member, owned(&metadata))).collect_by_insert();
         let plan = assign(&jobs, owned);
         let (basis, rejoin_in_ms) = (basis(&jobs), plan.needs_another_round.then_some(0));
         let encode = |(member, jobs)| (member, json!(Assignment { jobs, basis, rejoin_in_ms, are_all_current: true }).to_string().into());
-        Ok(plan.assigned.into_iter().map(encode).collect())
+        Ok(plan.assigned.into_iter().map(encode).collect_by_insert())
     }
 
     async fn release(&mut self, reason: &str) {

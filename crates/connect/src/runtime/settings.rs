@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::ignored::is_converter_option;
 use crate::config::clients::{ClientProperties, Clients, is_connection_property};
 use crate::config::providers::Providers;
@@ -175,7 +177,7 @@ impl Settings {
             if is_registry_option(name) { own.get("schema.registry.url").is_none() } else { connector.get(option).is_none() }
         };
         let inherited = self.raw.iter().filter_map(|(name, value)| Some((name.strip_prefix(&prefix)?.to_owned(), value.clone())));
-        let inherited = self.providers.resolve(&inherited.filter(|(name, _)| is_inherited(name)).collect())?;
+        let inherited = self.providers.resolve(&inherited.filter(|(name, _)| is_inherited(name)).collect_by_insert())?;
         Ok(own.over(&inherited))
     }
 
@@ -237,7 +239,7 @@ fn with_login_placeholders(resolved: &Config, raw: &Properties) -> Config {
     let logins = raw.iter().filter(|(name, _)| {
         LOGIN.iter().any(|login| name.ends_with(login)) && resolved.get(name).is_some_and(|value| !value.contains("Krb5LoginModule"))
     });
-    Config::new(logins.map(|(name, value)| (name.clone(), value.clone())).collect(), &[]).over(resolved)
+    Config::new(logins.map(|(name, value)| (name.clone(), value.clone())).collect_by_insert(), &[]).over(resolved)
 }
 
 /// Whether an option of a converter says how to reach the schema registry.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -42,7 +43,7 @@ struct Jobs {
 impl Supervisor {
     pub(crate) fn start(shared: Arc<Shared>) -> Self {
         let ((assigned, assigned_receiver), (applied_sender, applied)) =
-            (watch::channel((0, Assigned::Jobs([].into()))), watch::channel(0));
+            (watch::channel((0, Assigned::Jobs([].into_iter().collect_by_insert()))), watch::channel(0));
         let jobs = Jobs { next_request: shared.configs.read(|state| state.end), shared, running: BTreeMap::new() };
         Self { assigned, applied, _task: Arc::new(OwnedTask::spawn(jobs.supervise(assigned_receiver, applied_sender))) }
     }

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -115,7 +116,7 @@ impl ConfigState {
             .connectors
             .keys()
             .flat_map(|name| (0..).zip(self.task_configs(name)).map(|(task, _)| Some(task)).chain([None]).map(|task| Job::new(name, task)));
-        jobs.collect()
+        jobs.collect_by_insert()
     }
 
     pub(crate) fn has(&self, job: &Job) -> bool {

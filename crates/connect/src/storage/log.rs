@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{Consumer, ConsumerRecord, Producer, ProducerRecord, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -202,7 +203,8 @@ async fn follow<S: Replay>(
                 tokio::time::sleep(ERROR_PAUSE).await;
             }
         }
-        let positions: Positions = consumer.positions().into_iter().map(|(partition, position)| (partition, position.offset)).collect();
+        let positions: Positions =
+            consumer.positions().into_iter().map(|(partition, position)| (partition, position.offset)).collect_by_insert();
         replayed.send_if_modified(|replayed| std::mem::replace(replayed, positions) != *replayed);
     }
 }

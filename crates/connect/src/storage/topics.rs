@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, ConfigResource, NewTopic};
 use milena_client::{ErrorCode, Uuid};
+use milena_support::{ByInsert, CollectByInsert};
 use tokio::time::Instant;
 
 use crate::{Config, Error, Properties, Result};
@@ -97,7 +98,7 @@ pub(crate) async fn partition_count(admin: &Admin, name: &str) -> Result<Option<
 
 /// The IDs of those of the topics that exist. An ID is `None` if the broker has none, or cannot describe the topic.
 pub(crate) async fn ids<'a>(admin: &Admin, names: impl IntoIterator<Item = &'a str>) -> Result<BTreeMap<String, Option<Uuid>>> {
-    let names: Vec<String> = BTreeSet::from_iter(names).into_iter().map(str::to_owned).collect();
+    let names: Vec<String> = BTreeSet::by_insert(names).into_iter().map(str::to_owned).collect();
     if names.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -105,7 +106,7 @@ pub(crate) async fn ids<'a>(admin: &Admin, names: impl IntoIterator<Item = &'a s
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => None,
         described => Some((name, described.ok().map(|topic| topic.id).filter(|id| !id.is_zero()))),
     });
-    Ok(existing.collect())
+    Ok(existing.collect_by_insert())
 }
 
 /// Succeeds if the topic exists already.

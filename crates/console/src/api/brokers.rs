@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::Query;
 use milena_client::ErrorKind;
 use milena_client::admin::LogDir;
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -55,8 +56,8 @@ pub(super) async fn brokers_json(session: &Session, survey: &Survey, health: &Sa
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => session.probe.describe_cluster().await,
         described => described,
     }?;
-    let nodes: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (node.id, node)).collect();
-    let ids: BTreeSet<i32> = nodes.keys().chain(survey.brokers.keys()).copied().collect();
+    let nodes: BTreeMap<_, _> = cluster.nodes.iter().map(|node| (node.id, node)).collect_by_insert();
+    let ids: BTreeSet<i32> = nodes.keys().chain(survey.brokers.keys()).copied().collect_by_insert();
     let rows = ids.into_iter().map(|id| {
         let node = nodes.get(&id);
         let identity = json!({

@@ -5,6 +5,7 @@ use axum::extract::Query;
 use milena_admin::units;
 use milena_client::admin::{ConfigResource, ConfigResourceType};
 use milena_operations::changes::options::{Alter, Values};
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -57,7 +58,11 @@ pub(super) async fn alter(
     Json(change): Json<Change>,
 ) -> Planned {
     let value = change.value.map(|value| units::expand(&target.option, value.trim()));
-    mode.run(&session, Alter { resource: resource.into(), values: [(target.option, value)].into(), seen: change.seen }).await?;
+    mode.run(
+        &session,
+        Alter { resource: resource.into(), values: [(target.option, value)].into_iter().collect_by_insert(), seen: change.seen },
+    )
+    .await?;
     performed()
 }
 

@@ -8,6 +8,7 @@ use axum::extract::{Query, State};
 use milena_admin::dead_letters::{self, DeadLetter, ReplayError, TOPIC_OPTION, Writer};
 use milena_client::admin::{Admin, ConfigResourceType, OffsetSpec, TopicDescription};
 use milena_operations::dead_letters::Letter;
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::pending_letters::Repeat;
@@ -105,7 +106,7 @@ fn declared_inputs(connector: Option<&Value>, name: &str, topic: &str) -> Result
     }
     let group = option(connector, "consumer.override.group.id").filter(|group| !is_placeholder(group));
     let topics = milena_config::property::list(option(connector, "topics").unwrap_or_default());
-    Ok((group.map_or(default_group, str::to_owned), topics.map(str::to_owned).collect()))
+    Ok((group.map_or(default_group, str::to_owned), topics.map(str::to_owned).collect_by_insert()))
 }
 
 fn replay_failure(error: ReplayError, writer: Writer, name: &str) -> Failure {

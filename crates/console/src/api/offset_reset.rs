@@ -8,6 +8,7 @@ use milena_admin::partitions::{Offsets, all_partitions, whole_topics};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
 use milena_operations::changes::groups::Skip;
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -56,7 +57,8 @@ pub(super) async fn preview(User(session): User, Query(Named { name }): Query<Na
     if partitions.is_empty() {
         return Err(Failure::invalid("no partition matches the selection"));
     }
-    let committed: Offsets = group.partitions.iter().filter_map(|(partition, it)| Some((partition.clone(), it.committed?))).collect();
+    let committed: Offsets =
+        group.partitions.iter().filter_map(|(partition, it)| Some((partition.clone(), it.committed?))).collect_by_insert();
     let planned = offset_reset::plan(admin, &partitions, &committed, plan.to.into()).await.map_err(plan_failure)?;
     let rows = planned.iter().map(|(partition, new)| {
         json!({

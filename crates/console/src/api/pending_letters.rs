@@ -8,6 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use milena_client::ErrorCode;
 use milena_operations::dead_letters::{Error, Letter, Origin, Replay, ReplayLock, Selection, Summary, Target, is_done, record_single};
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -79,7 +80,8 @@ pub(super) async fn replay_origin(
     let target = Target::find(&session.admin, &to, &letters.name).await?;
     let mut pending = records::pending_letters(&session, letters.into()).await?;
     pending.end_at(&step.ends);
-    let mut replay = Replay::start(pending, records::replay_producer(&session)?, [(step.origin, target)].into()).await?;
+    let mut replay =
+        Replay::start(pending, records::replay_producer(&session)?, [(step.origin, target)].into_iter().collect_by_insert()).await?;
     // In a task, so that the progress is recorded even if the browser disconnects.
     let task = tokio::spawn(async move {
         let _permit = permit;

@@ -9,6 +9,7 @@ use milena_client::{ErrorCode, TopicPartition};
 use milena_operations::changes;
 use milena_operations::changes::replicas::{Move, Replicas, StopMove, destinations};
 use milena_operations::replication_factor::{Error, Plan, Progress, remaining_bytes};
+use milena_support::ByInsert;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -64,7 +65,7 @@ pub(super) async fn destination(User(session): User, Query(it): Query<Partition>
 }
 
 pub(super) async fn start(mode: Mode, User(session): User, Query(it): Query<Partition>, Json(new): Json<NewReplicas>) -> Planned {
-    let of = |brokers| Replicas::from([(TopicPartition::new(it.name.as_str(), it.partition), brokers)]);
+    let of = |brokers| Replicas::by_insert([(TopicPartition::new(it.name.as_str(), it.partition), brokers)]);
     let change =
         Move { targets: of(new.replicas), seen: new.seen.map(of).unwrap_or_default(), factor_change: ReplicationFactorChange::Allow };
     all(mode.run(&session, change).await?)?;

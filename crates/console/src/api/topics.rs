@@ -9,6 +9,7 @@ use milena_admin::units;
 use milena_client::TopicPartition;
 use milena_client::admin::{NewTopic, OffsetSpec, TopicDescription};
 use milena_operations::changes::topics::{AddPartitions, Delete, DeleteRecords};
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -128,7 +129,8 @@ pub(super) async fn delete(mode: Mode, User(session): User, Query(Named { name }
 
 pub(super) async fn delete_records(mode: Mode, User(session): User, Query(Named { name }): Query<Named>) -> Planned {
     const HIGH_WATERMARK: i64 = -1;
-    let before = session.topic(&name).await?.partitions.iter().map(|it| (TopicPartition::new(&name, it.index), HIGH_WATERMARK)).collect();
+    let before =
+        session.topic(&name).await?.partitions.iter().map(|it| (TopicPartition::new(&name, it.index), HIGH_WATERMARK)).collect_by_insert();
     all(mode.run(&session, DeleteRecords(before)).await?)?;
     performed()
 }

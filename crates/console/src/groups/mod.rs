@@ -14,6 +14,7 @@ use milena_admin::lag::{self, Backlog, Progress};
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing, OffsetSpec, TopicDescription};
 use milena_operations::dead_letters::is_progress_group;
+use milena_support::CollectByInsert;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
@@ -92,7 +93,7 @@ impl Group {
     }
 
     pub(crate) fn topics(&self) -> BTreeSet<&str> {
-        self.partitions.keys().map(TopicPartition::topic).collect()
+        self.partitions.keys().map(TopicPartition::topic).collect_by_insert()
     }
 
     /// `None` if a partition's lag is unknown, because a sum without it would hide lag.
@@ -151,7 +152,7 @@ impl Position {
 
 /// Adds every partition of the topics that `groups` read, with its lag.
 pub(crate) async fn add_lag(admin: &Admin, groups: &mut [Group]) -> Result<()> {
-    let names: BTreeSet<&str> = groups.iter().flat_map(Group::topics).collect();
+    let names: BTreeSet<&str> = groups.iter().flat_map(Group::topics).collect_by_insert();
     let names: Vec<String> = names.into_iter().map(str::to_owned).collect();
     let topics: Vec<TopicDescription> = admin.describe_topics(&names).await?.into_values().flatten().collect();
     let starts = offsets(admin, &topics, OffsetSpec::Earliest).await?;

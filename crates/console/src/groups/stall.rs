@@ -3,6 +3,7 @@
 use milena_admin::stall::{self, Cause, Observed, Standing};
 use milena_client::admin::Admin;
 use milena_operations::dead_letters::is_progress_group;
+use milena_support::CollectByInsert;
 
 use super::{Group, Position};
 
@@ -15,7 +16,7 @@ pub(crate) async fn causes(admin: &Admin, group: &Group) -> Vec<Cause> {
         state: group.state.clone(),
         is_share: group.is_share(),
         is_empty: group.is_empty(),
-        partitions: group.partitions.iter().map(|(partition, position)| (partition.clone(), standing(position))).collect(),
+        partitions: group.partitions.iter().map(|(partition, position)| (partition.clone(), standing(position))).collect_by_insert(),
         sampled_for: None,
     };
     stall::causes(&observed, stall::open_transactions(admin, &observed).await)

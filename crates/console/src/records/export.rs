@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_admin::records::document;
 use milena_client::TopicPartition;
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -36,7 +37,7 @@ pub(crate) async fn export(session: &Session, schemas: Schemas, topic: &str, sel
         return Err(Failure::invalid(format_args!("an export may have at most {MAX_PAGE_RECORDS} records")));
     }
     let partitions: BTreeMap<i32, TopicPartition> =
-        session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect();
+        session.topic(topic).await?.partitions.iter().map(|it| (it.index, TopicPartition::new(topic, it.index))).collect_by_insert();
     let (addresses, mut reader, mut lines, mut bytes) = (selection.records, super::reader(&session.client)?, Vec::new(), 0);
     let columns = parse_columns(&selection.columns)?;
     for (index, offset) in addresses {

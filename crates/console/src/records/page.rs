@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use milena_support::CollectByInsert;
+
 /// Offsets by partition index.
 pub(super) type Ranges = BTreeMap<i32, Range<i64>>;
 
@@ -33,7 +35,7 @@ impl<T> Page<T> {
             Direction::OldestFirst => range.start..range.end.min(range.start.saturating_add(width)),
             Direction::NewestFirst => range.start.max(range.end.saturating_sub(width))..range.end,
         };
-        let covered = remaining.iter().map(|(partition, range)| (*partition, window(range))).collect();
+        let covered = remaining.iter().map(|(partition, range)| (*partition, window(range))).collect_by_insert();
         Self { direction, capacity, matches: BTreeMap::new(), ranks: BTreeMap::new(), covered }
     }
 

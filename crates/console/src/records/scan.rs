@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use milena_client::{Consumer, ConsumerRecord, IsolationLevel, SeekTo, TopicPartition};
 use milena_fields::Column;
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
@@ -319,7 +320,7 @@ async fn ranges(consumer: &Consumer, partitions: &[TopicPartition], request: &Re
     let end_times = Vec::from_iter(partitions.iter().filter_map(|partition| Some((partition.clone(), request.until?))));
     let at_end_time = consumer.offsets_for_times(end_times).await?;
     let cursor: Option<Ranges> =
-        request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect());
+        request.cursor.as_ref().map(|cursor| cursor.iter().map(|&(index, start, end)| (index, start..end)).collect_by_insert());
     let mut ranges = Ranges::new();
     for (partition, end) in ends {
         let end = at_end_time.get(&partition).and_then(Option::as_ref).map_or(end, |found| found.offset.min(end));

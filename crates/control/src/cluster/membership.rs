@@ -16,8 +16,7 @@ use milena_engine::types::{BrokerId, Monotonic, Offset};
 use milena_node::runtime::watch;
 use milena_protocol::ErrorCode;
 use milena_reports::health::BrokenLink;
-use milena_support::Backoff;
-use milena_support::lock;
+use milena_support::{Backoff, CollectByInsert, lock};
 use tokio::sync::Notify;
 
 use crate::cluster::Cluster;
@@ -191,7 +190,7 @@ impl Cluster {
         let after = self.cut_brokers();
         let now = Monotonic(self.os.clock.monotonic());
         let mut cut_since = lock(&self.standing.cut_since);
-        *cut_since = after.iter().map(|(broker, _)| (*broker, cut_since.get(broker).copied().unwrap_or(now))).collect();
+        *cut_since = after.iter().map(|(broker, _)| (*broker, cut_since.get(broker).copied().unwrap_or(now))).collect_by_insert();
         if after != before {
             self.heartbeat_now();
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use milena_engine::metadata::{Decision, Metadata, Options, Record, Reply, Request, VoterFeatures, advertised_features, founding_record};
 use milena_engine::types::{LeaderEpoch, Monotonic, Now, Offset, Timestamp, Waiter};
 use milena_node::runtime::caught::caught;
+use milena_support::CollectByInsert;
 use openraft::{ReadPolicy, ServerState};
 use tokio::sync::{mpsc, oneshot};
 
@@ -274,7 +275,7 @@ impl<'a> Term<'a> {
         let membership = self.quorum.membership();
         let others = membership.membership().voter_ids().filter(|id| *id != self.quorum.node()).map(broker_id);
         let own = (broker_id(self.quorum.node()), Some(advertised_features()));
-        self.metadata.report_voters(others.map(|id| (id, probed.remove(&id).flatten())).chain([own]).collect());
+        self.metadata.report_voters(others.map(|id| (id, probed.remove(&id).flatten())).chain([own]).collect_by_insert());
     }
 
     async fn on_request(&mut self, request: Request, observed: Observations, answer: oneshot::Sender<Answer>) -> Result<(), End> {

@@ -10,6 +10,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use milena_node::runtime::peer::Address;
+use milena_support::CollectByInsert;
 use openraft::errors::RaftError;
 
 use super::network::Link;
@@ -26,7 +27,8 @@ pub(super) fn initial_voters(quorum: &Quorum) -> BTreeMap<u64, Address> {
         return BTreeMap::new();
     }
     let configured = &quorum.origin.static_voters;
-    let voters = if configured.is_empty() { quorum.store.log_state().bootstrap.voters.into_iter().collect() } else { configured.clone() };
+    let voters =
+        if configured.is_empty() { quorum.store.log_state().bootstrap.voters.into_iter().collect_by_insert() } else { configured.clone() };
     if voters.contains_key(&quorum.node()) { voters } else { BTreeMap::new() }
 }
 

@@ -19,7 +19,7 @@ use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex};
 use milena_node::log::scanning::read_past_bad_sectors;
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::batch::RawBatch;
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 
 use super::types::{epoch_of, offset_of};
 
@@ -406,7 +406,7 @@ fn mark_key() -> (String, PartitionIndex) {
 }
 
 fn mark_text(mark: u64) -> String {
-    offsets_text(&Offsets::from([(mark_key(), Offset(offset_of(mark)))]))
+    offsets_text(&Offsets::by_insert([(mark_key(), Offset(offset_of(mark)))]))
 }
 
 /// The recovery point; 0 if the file is missing or corrupt.

@@ -21,8 +21,7 @@ use milena_node::runtime::resolver::Resolver;
 use milena_node::runtime::security::Dialer;
 use milena_node::runtime::watch;
 use milena_protocol::Uuid;
-use milena_support::lock;
-use milena_support::{Backoff, Limiter};
+use milena_support::{Backoff, CollectByInsert, Limiter, lock};
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::raft::Raft;
@@ -118,7 +117,7 @@ impl Quorum {
             cluster_id,
             node,
             identity: log.identity,
-            static_voters: options.voters.iter().map(|voter| (voter.id.unsigned_abs().into(), address(&voter.address))).collect(),
+            static_voters: options.voters.iter().map(|voter| (voter.id.unsigned_abs().into(), address(&voter.address))).collect_by_insert(),
             discovered: Discovered::default(),
             server: OnceLock::new(),
             request_timeout: options.request_timeout.max(MIN_TIMEOUT),

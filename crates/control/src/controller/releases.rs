@@ -5,6 +5,7 @@ use milena_engine::metadata::{BrokerFeature, Request, VoterFeatures};
 use milena_engine::types::BrokerId;
 use milena_node::runtime::peer::Address;
 use milena_reports::health::Contact;
+use milena_support::CollectByInsert;
 
 use super::Controller;
 use super::types::broker_id;
@@ -26,7 +27,7 @@ impl Controller {
                 None => (id, None),
             }
         });
-        join_all(probes).await.into_iter().collect()
+        join_all(probes).await.into_iter().collect_by_insert()
     }
 
     /// The level of `kraft.version`, by which Kafka's users tell a dynamic quorum from a static one.

@@ -6,6 +6,7 @@ use milena_config::broker::AUDIT_ENABLE;
 use milena_engine::metadata::advertised_features;
 use milena_engine::types::BrokerId;
 use milena_reports::health::{DiskReport, NodeReport};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use super::Controller;
@@ -77,9 +78,10 @@ impl Controller {
                 let lag = voter.log_end.map(|end| (description.high_watermark - end).max(0));
                 (voter.id.get(), Progress { lag, is_silent: voter.since_contact.is_none_or(|since| since >= quorum.fetch_timeout()) })
             });
-            Leadership { epoch: description.epoch, voters: voters.collect() }
+            Leadership { epoch: description.epoch, voters: voters.collect_by_insert() }
         });
-        let features = advertised_features().into_iter().map(|feature| (feature.name, (feature.lowest, feature.highest))).collect();
+        let features =
+            advertised_features().into_iter().map(|feature| (feature.name, (feature.lowest, feature.highest))).collect_by_insert();
         VoterReport { node, is_repairing: !quorum.may_elect(quorum.store.last_log_id()), leadership, features }
     }
 }

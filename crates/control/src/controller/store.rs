@@ -262,7 +262,7 @@ impl State {
     fn of_snapshot(vote: Option<Ballot>, log: LogState, snapshot: Option<Snapshot>) -> Self {
         let membership = snapshot.as_ref().map(|snapshot| snapshot.state.membership.membership().clone()).unwrap_or_default();
         let topics = snapshot.iter().flat_map(|snapshot| snapshot.state.image.topics_with_held());
-        let earlier_topics = topics.map(|topic| (topic.id, (topic.directory.to_string(), 0))).collect();
+        let earlier_topics = topics.map(|topic| (topic.id, (topic.directory.to_string(), 0))).collect_by_insert();
         Self { vote, last: log.purged, log, snapshot, membership, earlier_topics, ..Self::default() }
     }
 

@@ -203,7 +203,7 @@ async fn move_voter(quorum: &Quorum, id: u64, voter: Voter) -> Result<(), VoterE
     if known.ok_or(VoterError::NotFound { id, directory: Uuid(voter.identity.directory) })? == voter {
         return Ok(());
     }
-    let changed = Box::pin(quorum.raft.change_membership(ChangeMembers::SetNodes([(id, voter)].into()), false));
+    let changed = Box::pin(quorum.raft.change_membership(ChangeMembers::SetNodes([(id, voter)].into_iter().collect_by_insert()), false));
     quorum.within(quorum.fetch_timeout(), changed).await.and_then(Result::ok).map(drop).ok_or(VoterError::Unknown)
 }
 

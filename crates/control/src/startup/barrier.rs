@@ -19,6 +19,7 @@ use milena_engine::metadata::{GATES, Gate, Image};
 use milena_node::runtime::image::Published;
 use milena_os::Os;
 use milena_os::disk::Disk;
+use milena_support::ByInsert;
 
 use crate::startup::lifecycle::{HomeError, META};
 
@@ -49,7 +50,11 @@ fn listed(properties: &Properties) -> Result<Required, String> {
         let (name, level) = item.trim().split_once(':')?;
         Some((name.to_owned(), level.parse().ok()?))
     };
-    text.split(',').map(feature).collect::<Option<_>>().ok_or_else(|| format!("{FEATURES}={text}, which is not a list of NAME:LEVEL"))
+    text.split(',')
+        .map(feature)
+        .collect::<Option<Vec<_>>>()
+        .map(ByInsert::by_insert)
+        .ok_or_else(|| format!("{FEATURES}={text}, which is not a list of NAME:LEVEL"))
 }
 
 fn gate_of(name: &str, level: i16) -> Option<&'static Gate> {

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use milena_support::ByInsert;
+
 use super::count::{Counts, Precision};
 use super::layout::{Layout, Measure, Placement};
 use super::level::{Band, level};
@@ -83,7 +85,7 @@ fn offer(handovers: &mut Handovers, layout: &Layout, partition: usize) {
 
 /// The shortest chain of handovers from `source` to a broker with at least two leaders fewer, as pairs of partition and new leader.
 fn chain_from(handovers: &Handovers, counts: &Counts, source: usize) -> Option<Vec<(usize, usize)>> {
-    let mut seen = BTreeSet::from([source]);
+    let mut seen = BTreeSet::by_insert([source]);
     let mut queue = VecDeque::from([(source, Vec::new())]);
     while let Some((broker, chain)) = queue.pop_front() {
         if counts.of(broker) + 2 <= counts.of(source) {

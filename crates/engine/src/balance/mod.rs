@@ -24,6 +24,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use self::layout::Layout;
 
 /// A rebalance raises internal topics to this replication factor where there are enough brokers.
@@ -210,7 +212,7 @@ impl Reason {
 
 /// Returns the moves that reach `goal`, in the order of `partitions`. A replica on an unlisted broker counts as down.
 pub fn plan(brokers: &[Broker], partitions: &[Partition], goal: Goal) -> Result<Vec<Move>, PlanError> {
-    let holders: BTreeSet<i32> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect();
+    let holders: BTreeSet<i32> = partitions.iter().flat_map(|partition| partition.replicas.iter().copied()).collect_by_insert();
     let brokers = with_unregistered(brokers, &holders);
     let is_leaving = |broker: &Broker| match goal {
         Goal::Drain { broker: drained, .. } => broker.id == drained,
@@ -272,7 +274,7 @@ fn balance(layout: &mut Layout, precision: count::Precision) {
 
 /// All brokers that are listed or hold a replica, ordered by id.
 fn with_unregistered(brokers: &[Broker], holders: &BTreeSet<i32>) -> Vec<Broker> {
-    let mut all: BTreeMap<i32, Broker> = brokers.iter().map(|broker| (broker.id, broker.clone())).collect();
+    let mut all: BTreeMap<i32, Broker> = brokers.iter().map(|broker| (broker.id, broker.clone())).collect_by_insert();
     for &id in holders {
         all.entry(id).or_insert_with(|| Broker::new(id, None, BrokerState::Down));
     }

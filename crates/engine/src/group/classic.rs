@@ -22,6 +22,7 @@ use super::turn::Turn;
 use super::{InstanceId, MemberId, Reply, TopicName};
 use crate::types::{Now, Timestamp};
 use member::{Member, MembershipError, Protocol, Supporters};
+use milena_support::CollectByInsert;
 use withhold::Withholding;
 
 /// How soon a rebalance that nobody joined looks again. A client may say 0 ms, and a shard that arms what is due at once never ends.
@@ -326,7 +327,7 @@ impl ClassicGroup {
         self.protocol = self.vote();
         self.subscribed = self.subscriptions();
         self.become_state(turn.now, State::CompletingRebalance);
-        self.unsynced = self.members.keys().cloned().collect();
+        self.unsynced = self.members.keys().cloned().collect_by_insert();
         let timeout = self.rebalance_timeout();
         turn.timers.arm(&mut self.sync_timer, turn.now.monotonic + timeout, Timer::Sync(turn.id.clone()));
         for id in self.unsynced.clone() {
@@ -461,7 +462,7 @@ impl ClassicGroup {
         assert!(self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader)), "G5: the leader is a member");
         assert_eq!(self.leader.is_some(), !self.members.is_empty(), "G5: members have a leader");
         let instances: BTreeMap<_, _> =
-            self.members.values().filter_map(|member| Some((member.instance.clone()?, member.id.clone()))).collect();
+            self.members.values().filter_map(|member| Some((member.instance.clone()?, member.id.clone()))).collect_by_insert();
         assert_eq!(self.instances, instances, "G5");
         assert!(self.unsynced.iter().all(|member| self.members.contains_key(member)), "G1: whom nobody waits for");
         assert!(self.pending.keys().all(|member| !self.members.contains_key(member)), "an id is used once");
@@ -472,7 +473,8 @@ impl ClassicGroup {
         match self.state {
             State::Stable => {
                 // Kafka writes the members in an order of its own.
-                let members = |of: &StoredGroup| of.members.iter().cloned().map(|one| (one.id.clone(), one)).collect::<BTreeMap<_, _>>();
+                let members =
+                    |of: &StoredGroup| of.members.iter().cloned().map(|one| (one.id.clone(), one)).collect_by_insert::<BTreeMap<_, _>>();
                 let recorded = |of: &StoredGroup| (of.generation, members(of));
                 assert_eq!(Some(recorded(&self.to_stored())), stored.map(recorded), "G2");
             }

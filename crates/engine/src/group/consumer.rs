@@ -37,6 +37,7 @@ mod withhold;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
 use rpds::RedBlackTreeMapSync;
 
 use super::cause::TriggeringMember;
@@ -237,7 +238,7 @@ impl ConsumerGroup {
 
     /// What any member reads.
     pub(super) fn subscriptions(&self) -> BTreeSet<TopicName> {
-        self.read_topics().flatten().cloned().collect()
+        self.read_topics().flatten().cloned().collect_by_insert()
     }
 
     /// Whether a member reads the topic.
@@ -290,7 +291,7 @@ impl ConsumerGroup {
         assert!(held.iter().eq(self.owners.iter()), "C1: owners are what members hold");
         assert!(self.target.epoch <= self.epoch.epoch, "C2: the target of {id} is ahead of the group");
         let instances = self.members.iter().filter_map(|(name, member)| Some((member.profile.instance.clone()?, name.clone())));
-        let instances: std::collections::BTreeMap<_, _> = instances.collect();
+        let instances: std::collections::BTreeMap<_, _> = instances.collect_by_insert();
         assert!(instances.iter().eq(self.instances.iter()), "C3: the instances of {id}");
     }
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::GroupId;
 use super::records::CommittedOffset;
 use super::shard::{Group, GroupShard};
@@ -54,7 +56,7 @@ impl GroupShard {
             with_offsets.filter_map(|(id, group)| Some((group.activity.is_lasting, self.idle_since(group, now)?, id))).collect();
         idle.sort_unstable();
         idle.truncate(idle.len().saturating_sub(IDLE_GROUPS_MAX));
-        idle.into_iter().map(|(_, _, id)| id.clone()).collect()
+        idle.into_iter().map(|(_, _, id)| id.clone()).collect_by_insert()
     }
 }
 

@@ -8,6 +8,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::classic::member::MembershipError;
 use super::classic::{ClassicGroup, State};
 use super::consumer::ConsumerGroup;
@@ -141,7 +143,7 @@ impl Offsets {
             partition: *partition,
             offset: committed.value.offset,
         };
-        self.visible().map(|(topic, partitions)| (topic.clone(), partitions.iter().map(of_one).collect())).collect()
+        self.visible().map(|(topic, partitions)| (topic.clone(), partitions.iter().map(of_one).collect())).collect_by_insert()
     }
 
     /// What is committed, except for held topics. Their offsets neither show nor expire.
@@ -242,10 +244,10 @@ impl GroupShard {
         let by = || std::iter::once(&offsets.committed).chain(offsets.pending.values()).filter_map(|by| by.get(topic.0)).chain(undeleted);
         if by().map(BTreeMap::len).sum::<usize>() < partitions.len() {
             let known: BTreeSet<PartitionIndex> =
-                by().flat_map(|partitions| partitions.keys().copied()).chain(self.owed_starts(group, topic.0)).collect();
-            return known.intersection(partitions).filter_map(found).collect();
+                by().flat_map(|partitions| partitions.keys().copied()).chain(self.owed_starts(group, topic.0)).collect_by_insert();
+            return known.intersection(partitions).filter_map(found).collect_by_insert();
         }
-        partitions.iter().filter_map(found).collect()
+        partitions.iter().filter_map(found).collect_by_insert()
     }
 
     /// Whether `member` of that epoch may ask for the offsets of a group (KIP-848). Only consumer and streams groups check it.
@@ -300,7 +302,9 @@ impl GroupShard {
     /// The topics that any group has committed for, or may yet, with the ids under which it did; `NONE` where that was not recorded.
     pub fn committed_topics(&self) -> BTreeSet<(TopicName, TopicId)> {
         let topics = self.groups.values().flat_map(|group| group.offsets.pending.values().chain([&group.offsets.committed])).flatten();
-        topics.flat_map(|(topic, partitions)| partitions.values().map(|committed| (topic.clone(), committed.value.topic_id))).collect()
+        topics
+            .flat_map(|(topic, partitions)| partitions.values().map(|committed| (topic.clone(), committed.value.topic_id)))
+            .collect_by_insert()
     }
 
     pub(super) fn offsets_of(&self, group: &GroupId) -> Option<&Offsets> {
@@ -697,20 +701,20 @@ impl Offsets {
     pub(super) fn of_topic(&self, topic: &DroppedTopic) -> BTreeSet<PartitionIndex> {
         let all = || std::iter::once(&self.committed).chain(self.pending.values()).filter_map(|by| by.get(&topic.name)).flatten();
         let is_older = |found: &Committed| found.value.topic_id == TopicId::NONE || found.value.topic_id == topic.id;
-        let later: BTreeSet<PartitionIndex> = all().filter(|(_, found)| !is_older(found)).map(|(index, _)| *index).collect();
-        all().map(|(index, _)| *index).filter(|index| !later.contains(index)).collect()
+        let later: BTreeSet<PartitionIndex> = all().filter(|(_, found)| !is_older(found)).map(|(index, _)| *index).collect_by_insert();
+        all().map(|(index, _)| *index).filter(|index| !later.contains(index)).collect_by_insert()
     }
 
     /// The partitions that have a committed offset or a pending one for the topic under its former name.
     pub(super) fn of_renamed(&self, topic: &DroppedTopic) -> BTreeSet<PartitionIndex> {
         let all = std::iter::once(&self.committed).chain(self.pending.values()).filter_map(|by| by.get(&topic.name)).flatten();
-        all.filter(|(_, found)| [TopicId::NONE, topic.id].contains(&found.value.topic_id)).map(|(index, _)| *index).collect()
+        all.filter(|(_, found)| [TopicId::NONE, topic.id].contains(&found.value.topic_id)).map(|(index, _)| *index).collect_by_insert()
     }
 
     /// Everything that is committed or may yet be.
     pub(super) fn keys(&self) -> BTreeSet<(TopicName, PartitionIndex)> {
         let all = std::iter::once(&self.committed).chain(self.pending.values()).flatten();
-        all.flat_map(|(topic, partitions)| partitions.keys().map(move |partition| (topic.clone(), *partition))).collect()
+        all.flat_map(|(topic, partitions)| partitions.keys().map(move |partition| (topic.clone(), *partition))).collect_by_insert()
     }
 
     pub(super) fn apply(&mut self, topic: TopicName, partition: PartitionIndex, value: Option<CommittedOffset>) {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use milena_protocol::records::consumer_protocol::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use milena_protocol::{Budget, Cursor};
+use milena_support::CollectByInsert;
 
 use super::TopicName;
 
@@ -22,7 +23,7 @@ pub(super) fn topics(metadata: &[u8]) -> Option<BTreeSet<TopicName>> {
     let mut cursor = Cursor::new(metadata).with_budget(BUDGET);
     cursor.i16();
     let read = ConsumerProtocolSubscription::decode(&mut cursor, 0).ok()?;
-    Some(read.topics.into_iter().map(TopicName::from).collect())
+    Some(read.topics.into_iter().map(TopicName::from).collect_by_insert())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use milena_protocol::batch::header::{set_base_offset, set_leader_epoch};
 use milena_protocol::batch::{EndTxnMarker, RawBatch};
+use milena_support::CollectByInsert;
 
 use super::Log;
 use super::hole::Hole;
@@ -65,7 +66,7 @@ impl OpenTransactions {
             let (first, epoch, timestamp) = (producer.transaction?, producer.epoch.get(), producer.last_timestamp.get());
             Some((id, Some(Open { first, latest: first, epoch, timestamp, next_commits: None })))
         });
-        Self(open.collect())
+        Self(open.collect_by_insert())
     }
 
     /// Takes the next batch before the lost range.

@@ -20,6 +20,7 @@
 
 use milena_protocol::hash::crc32c;
 use milena_protocol::wire::Cursor;
+use milena_support::CollectByInsert;
 
 use super::arrivals::Arrival;
 use super::own_file::{self, ByPartition, OwnFileError};
@@ -189,7 +190,7 @@ pub fn parse(bytes: &[u8]) -> Result<ByPartition<LogMarks>, OwnFileError> {
 /// The contents of [`COPIED_COMPACTION`]. `None` if no partition needs the file.
 pub fn copied_compaction(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
     let ends = marks.iter().map(|(key, marks)| (*key, marks.copied_compacted_to));
-    let ends: ByPartition<Offset> = ends.filter(|(_, end)| *end > Offset::ZERO).collect();
+    let ends: ByPartition<Offset> = ends.filter(|(_, end)| *end > Offset::ZERO).collect_by_insert();
     (!ends.is_empty()).then(|| COPIES_FILE.to_bytes(&ends, |end, bytes| bytes.extend(end.get().to_be_bytes())))
 }
 
@@ -203,7 +204,7 @@ pub fn parse_copied_compaction(bytes: &[u8]) -> Result<ByPartition<Offset>, OwnF
 
 /// The contents of [`PAGE_CACHE_LOGS`]. `None` if no partition needs the file.
 pub fn page_cache_logs(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
-    let logs: ByPartition<()> = marks.iter().filter(|(_, marks)| marks.is_page_cache).map(|(key, _)| (*key, ())).collect();
+    let logs: ByPartition<()> = marks.iter().filter(|(_, marks)| marks.is_page_cache).map(|(key, _)| (*key, ())).collect_by_insert();
     (!logs.is_empty()).then(|| PAGE_CACHE_FILE.to_bytes(&logs, |(), _| ()))
 }
 
@@ -215,7 +216,7 @@ pub fn parse_page_cache_logs(bytes: &[u8]) -> Result<ByPartition<()>, OwnFileErr
 /// The contents of [`ARRIVALS`]. `None` if no partition needs the file.
 pub fn arrivals(marks: &ByPartition<LogMarks>) -> Option<Vec<u8>> {
     let late = marks.iter().filter(|(_, marks)| !marks.arrivals.is_empty());
-    let late: ByPartition<&[Arrival]> = late.map(|(key, marks)| (*key, marks.arrivals.as_slice())).collect();
+    let late: ByPartition<&[Arrival]> = late.map(|(key, marks)| (*key, marks.arrivals.as_slice())).collect_by_insert();
     let put = |arrivals: &&[Arrival], bytes: &mut Vec<u8>| {
         bytes.extend(u32::try_from(arrivals.len()).unwrap_or(u32::MAX).to_be_bytes());
         bytes.extend(arrivals.iter().flat_map(|arrival| [arrival.segment.get(), arrival.time.get()]).flat_map(i64::to_be_bytes));

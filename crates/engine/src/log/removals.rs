@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use milena_protocol::wire::Cursor;
+use milena_support::CollectByInsert;
 
 use super::own_file::{ByPartition, Kind, OwnFileError};
 use crate::journal::Key;
@@ -61,7 +62,7 @@ impl Removals {
     /// A copy that has only the removals of one partition.
     pub fn of_partition(&self, key: Key) -> Self {
         let entry = self.0.get_key_value(&(key.topic, key.partition));
-        Self(entry.map(|(key, removals)| (*key, removals.clone())).into_iter().collect())
+        Self(entry.map(|(key, removals)| (*key, removals.clone())).into_iter().collect_by_insert())
     }
 
     pub fn is_empty(&self) -> bool {

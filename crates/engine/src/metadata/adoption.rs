@@ -23,6 +23,7 @@ use milena_protocol::records::cluster_metadata::ClusterMetadataRecord as Wire;
 use milena_protocol::records::control::leader_change_message::LeaderChangeMessage;
 use milena_protocol::records::control::voters_record::VotersRecord;
 use milena_protocol::{Cursor, DecodeError};
+use milena_support::CollectByInsert;
 
 use super::configs::is_taken;
 use super::features::{METADATA_LOWEST, METADATA_VERSION, SUPPORTED};
@@ -166,7 +167,7 @@ impl Adoption {
 
     /// What `quorum-state` says of the voters; before any record.
     pub fn on_voters(&mut self, voters: impl IntoIterator<Item = BrokerId>) {
-        self.voters = Some(voters.into_iter().collect());
+        self.voters = Some(voters.into_iter().collect_by_insert());
     }
 
     /// A record of a control batch.

@@ -15,6 +15,7 @@ use milena_config::dynamic::MANAGED;
 use milena_config::group_config::is_work_queue;
 use milena_config::topic::RETENTION_PAUSED_UNTIL_MS;
 use milena_config::topic_config::Overrides;
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 
 use crate::journal::Key;
@@ -86,7 +87,7 @@ impl Image {
     pub fn backed_up_options(&self, topic: &str) -> Overrides {
         let defaults = self.configs(&defaults_resource()).filter(|_| !is_internal(topic));
         let all = defaults.into_iter().chain(self.topic_configs(topic)).flat_map(|options| options.iter());
-        all.filter(|(name, _)| *name != WRITTEN_AT).map(|(name, value)| (name.clone(), value.clone())).collect()
+        all.filter(|(name, _)| *name != WRITTEN_AT).map(|(name, value)| (name.clone(), value.clone())).collect_by_insert()
     }
 
     /// Keeps retention from deleting the records of `topic` before `until`.
@@ -202,7 +203,7 @@ impl Image {
         };
         let (credentials, others): (Vec<_>, Vec<_>) = self.shared_records().partition(|record| matches!(record, Record::Scram { .. }));
         // A user is skipped once it has any credential, so all of its credentials travel together.
-        let users: BTreeSet<&str> = self.scram_credentials().map(|(user, _)| user.name.as_str()).collect();
+        let users: BTreeSet<&str> = self.scram_credentials().map(|(user, _)| user.name.as_str()).collect_by_insert();
         let users: Vec<&str> = users.into_iter().collect();
         let credentials = users.chunks(RECORDS_PER_REQUEST / 2).map(|names| {
             let is_named = |it: &&Record| matches!(it, Record::Scram { user, .. } if names.binary_search(&user.name.as_str()).is_ok());

@@ -17,6 +17,7 @@ use milena_config::option::OptionRow;
 use milena_config::settings::Settings;
 use milena_config::topic_config::{self, TopicConfigError};
 use milena_config::{Levels, broker, group, topic};
+use milena_support::CollectByInsert;
 
 use crate::metadata::features::ELR;
 use crate::metadata::topics::{TopicNameError, check_topic_name};
@@ -325,7 +326,7 @@ pub(super) fn is_taken(resource: &ConfigResource, name: &str, value: &str) -> bo
     match resource.kind {
         ConfigKind::Broker => {
             let whose = if resource.name.is_empty() { Whose::AllBrokers } else { Whose::OneBroker };
-            dynamic::check_each(&[(name.to_owned(), value.to_owned())].into(), whose).is_ok()
+            dynamic::check_each(&[(name.to_owned(), value.to_owned())].into_iter().collect_by_insert(), whose).is_ok()
         }
         ConfigKind::Topic | ConfigKind::Group | ConfigKind::ClientMetrics => {
             row_of(resource.kind, name).is_some_and(|row| row.parse(value).is_ok())
@@ -339,7 +340,7 @@ pub(super) fn is_taken(resource: &ConfigResource, name: &str, value: &str) -> bo
 /// controller knows no broker's file.
 fn changed(resource: &ConfigResource, old: &Texts, change: &ConfigChange) -> Result<Texts, NotAList> {
     let operations = match change {
-        ConfigChange::Replace(settings) => return Ok(settings.iter().cloned().collect()),
+        ConfigChange::Replace(settings) => return Ok(settings.iter().cloned().collect_by_insert()),
         ConfigChange::Each(operations) => operations,
     };
     let mut new = old.clone();
@@ -368,7 +369,7 @@ fn check_size<'a>(texts: impl IntoIterator<Item = &'a String>) -> Result<(), Alt
 
 /// The facts that lead from the old settings to the new ones.
 pub(super) fn difference(resource: &ConfigResource, old: &Texts, new: &Texts) -> Vec<Record> {
-    let names: BTreeSet<&String> = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect();
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name)).collect_by_insert();
     let fact = |name: &String| Record::Config { resource: resource.clone(), name: name.clone(), value: new.get(name).cloned() };
     names.into_iter().map(fact).collect()
 }

@@ -6,6 +6,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
+
 use crate::metadata::hosted::Scope;
 use crate::metadata::{Image, Metadata, Partition};
 use crate::types::{BrokerId, Monotonic};
@@ -66,10 +68,11 @@ impl Cuts {
     fn choose_avoided(&mut self, image: &Image) -> Vec<BrokerId> {
         let has_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
         let confirmed = self.reported.keys().filter(|(from, to)| has_transactions && self.isolates(image, *from, *to));
-        let links: BTreeSet<(BrokerId, BrokerId)> = confirmed.map(|(from, to)| (*from.min(to), *from.max(to))).collect();
+        let links: BTreeSet<(BrokerId, BrokerId)> = confirmed.map(|(from, to)| (*from.min(to), *from.max(to))).collect_by_insert();
         let mut counts: BTreeMap<BrokerId, usize> = BTreeMap::new();
         links.iter().flat_map(|(one, other)| [one, other]).for_each(|id| *counts.entry(*id).or_default() += 1);
-        let avoided = links.iter().map(|(lower, higher)| if counts.get(lower) > counts.get(higher) { *lower } else { *higher }).collect();
+        let avoided =
+            links.iter().map(|(lower, higher)| if counts.get(lower) > counts.get(higher) { *lower } else { *higher }).collect_by_insert();
         std::mem::replace(&mut self.avoided, avoided).symmetric_difference(&self.avoided).copied().collect()
     }
 
@@ -111,7 +114,7 @@ impl Metadata {
         }
         let is_current = |id: BrokerId, epoch: i64| image.check_broker_epoch(id, epoch).is_ok();
         let targets: BTreeSet<(BrokerId, i64)> =
-            targets.iter().copied().filter(|(id, epoch)| *id != witness && is_current(*id, *epoch)).collect();
+            targets.iter().copied().filter(|(id, epoch)| *id != witness && is_current(*id, *epoch)).collect_by_insert();
         reported.retain(|(from, to), cut| {
             is_current(*from, cut.epochs.0) && is_current(*to, cut.epochs.1) && (*from != witness || targets.contains(&(*to, cut.epochs.1)))
         });

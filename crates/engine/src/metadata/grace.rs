@@ -9,6 +9,7 @@ use milena_config::settings::Settings;
 use milena_config::topic::{CLEANUP_POLICY, RETENTION_BYTES, RETENTION_MS, RETENTION_PAUSED_UNTIL_MS};
 use milena_config::topic_config::{Overrides, TopicConfig};
 use milena_protocol::Uuid;
+use milena_support::CollectByInsert;
 
 use crate::metadata::{ConfigKind, ConfigResource, Image, Metadata, Record, Topic, is_internal};
 use crate::types::{Timestamp, TopicId};
@@ -119,7 +120,7 @@ impl Metadata {
         let period = before.undelete_period(file);
         let resources =
             records.iter().filter_map(|record| if let Record::Config { resource, .. } = record { Some(resource) } else { None });
-        let resources: std::collections::BTreeSet<&ConfigResource> = resources.filter(|_| !period.is_zero()).collect();
+        let resources: std::collections::BTreeSet<&ConfigResource> = resources.filter(|_| !period.is_zero()).collect_by_insert();
         if resources.is_empty() {
             return Vec::new();
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use milena_config::dynamic::{LEAVE_ISR, MAINTENANCE};
 use milena_config::topic_config::collision_key;
+use milena_support::CollectByInsert;
 use rpds::{QueueSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::metadata::audit::Outbox;
@@ -620,11 +621,14 @@ impl Delta {
     /// Everything that `image` has, as if it had been made from nothing.
     pub fn whole(image: &Image) -> Self {
         Self {
-            topics: image.topics_with_held().map(|topic| (topic.id, topic.partitions.keys().copied().collect())).collect(),
+            topics: image
+                .topics_with_held()
+                .map(|topic| (topic.id, topic.partitions.keys().copied().collect_by_insert()))
+                .collect_by_insert(),
             removed: BTreeMap::new(),
             renamed: BTreeMap::new(),
-            brokers: image.brokers().map(|broker| broker.id).collect(),
-            configs: image.all_configs().map(|(resource, _)| resource.clone()).collect(),
+            brokers: image.brokers().map(|broker| broker.id).collect_by_insert(),
+            configs: image.all_configs().map(|(resource, _)| resource.clone()).collect_by_insert(),
             features: image.features().next().is_some(),
             deleted_users: BTreeSet::new(),
         }

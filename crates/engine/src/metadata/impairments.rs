@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
+
 use crate::metadata::partitions::{Draft, Restart};
 use crate::metadata::{Broker, Metadata};
 use crate::types::{BrokerId, PartitionIndex, TopicId};
@@ -60,7 +62,7 @@ impl Metadata {
                     .and_then(|topic| topic.partitions.get(index))
                     .is_some_and(|it| it.replicas.contains(&broker))
             };
-            let reported: BTreeSet<ImpairedReplica> = reported.into_iter().filter(is_replica).collect();
+            let reported: BTreeSet<ImpairedReplica> = reported.into_iter().filter(is_replica).collect_by_insert();
             let before = self.impairments.current.remove(&broker).unwrap_or_default();
             self.impairments.ended.extend(before.difference(&reported));
             self.impairments.current.insert(broker, reported);

@@ -20,6 +20,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use crate::metadata::cuts::Cuts;
 use crate::metadata::impairments::{Impairment, Impairments};
 use crate::metadata::partitions::{Draft, Election};
@@ -82,7 +84,7 @@ impl Positions {
             let repeated = earlier.get(&key).filter(|report| report.position == position && report.broker_epoch == broker.epoch);
             (key, Report { position, broker_epoch: broker.epoch, since: repeated.map_or(now, |report| report.since) })
         });
-        self.by_broker.insert(broker.id, reports.collect());
+        self.by_broker.insert(broker.id, reports.collect_by_insert());
     }
 
     /// The current reports of the replicas that could lead, in replica order.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use crate::metadata::{Delta, Image, OwnRecord, Partition, PartitionRegistration, Record, RecoveryState, Topic};
 use crate::types::{BrokerId, PartitionIndex, TopicId};
 
@@ -82,7 +84,7 @@ impl Delta {
                 return None;
             }
             let differs = |index: &&PartitionIndex| before.and_then(|before| before.partitions.get(index)) != topic.partitions.get(index);
-            let partitions: BTreeSet<PartitionIndex> = topic.partitions.keys().filter(differs).copied().collect();
+            let partitions: BTreeSet<PartitionIndex> = topic.partitions.keys().filter(differs).copied().collect_by_insert();
             (before.is_none() || !partitions.is_empty()).then_some((topic.id, partitions))
         };
         let removed = old.topics_with_held().filter(|topic| new.topic_or_held(topic.id).is_none());
@@ -90,13 +92,18 @@ impl Delta {
         let brokers = old.brokers().chain(new.brokers()).map(|broker| broker.id);
         let resources = old.all_configs().chain(new.all_configs()).map(|(resource, _)| resource);
         Self {
-            topics: new.topics_with_held().filter_map(changed).collect(),
-            removed: removed.map(|topic| (topic.id, Arc::clone(topic))).collect(),
-            renamed: renamed.map(|topic| (topic.id, Arc::clone(topic))).collect(),
-            brokers: brokers.filter(|id| old.broker(*id) != new.broker(*id)).collect(),
-            configs: resources.filter(|resource| old.configs(resource) != new.configs(resource)).cloned().collect(),
+            topics: new.topics_with_held().filter_map(changed).collect_by_insert(),
+            removed: removed.map(|topic| (topic.id, Arc::clone(topic))).collect_by_insert(),
+            renamed: renamed.map(|topic| (topic.id, Arc::clone(topic))).collect_by_insert(),
+            brokers: brokers.filter(|id| old.broker(*id) != new.broker(*id)).collect_by_insert(),
+            configs: resources.filter(|resource| old.configs(resource) != new.configs(resource)).cloned().collect_by_insert(),
             features: !old.features().eq(new.features()),
-            deleted_users: old.scram_credentials().map(|(user, _)| &user.name).filter(|name| !new.has_user(name)).cloned().collect(),
+            deleted_users: old
+                .scram_credentials()
+                .map(|(user, _)| &user.name)
+                .filter(|name| !new.has_user(name))
+                .cloned()
+                .collect_by_insert(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use milena_config::settings::Settings;
 use milena_config::topic_config::{self, TopicConfigError};
+use milena_support::CollectByInsert;
 
 use crate::metadata::configs::MAX_TEXT;
 use crate::metadata::labels::{TopicLabel, second_directory_name};
@@ -359,7 +360,7 @@ struct Named<'a> {
 impl<'a> Named<'a> {
     fn of(ask: &'a DeleteTopics) -> Self {
         let mut all = BTreeSet::new();
-        let twice = ask.topics.iter().filter(|named| !all.insert(*named)).collect();
+        let twice = ask.topics.iter().filter(|named| !all.insert(*named)).collect_by_insert();
         Self { all, twice }
     }
 
@@ -369,13 +370,13 @@ impl<'a> Named<'a> {
 }
 
 pub(super) fn overrides_of(ask: &CreateTopic) -> topic_config::Overrides {
-    ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect()
+    ask.configs.iter().filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?))).collect_by_insert()
 }
 
 /// Names that come more than once.
 pub(super) fn repeated<'a>(names: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     let mut seen = BTreeSet::new();
-    names.filter(|name| !seen.insert(*name)).collect()
+    names.filter(|name| !seen.insert(*name)).collect_by_insert()
 }
 
 pub(super) fn check_new_name(image: &Image, name: &str) -> Result<(), CreateTopicError> {

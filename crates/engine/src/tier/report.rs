@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use milena_protocol::wire::Cursor;
+use milena_support::CollectByInsert;
 
 use super::sealed::{put_list, seal, take_list, unseal};
 use crate::journal::Key;
@@ -98,7 +99,7 @@ impl Report {
             process,
             metadata_offset,
             backup: backups.first().copied(),
-            partitions: partitions.into_iter().collect(),
+            partitions: partitions.into_iter().collect_by_insert(),
         })
     }
 
@@ -156,7 +157,7 @@ impl Reports {
                 }
             }
         }
-        latest.into_iter().map(|(key, (_, partition))| (key, partition)).collect()
+        latest.into_iter().map(|(key, (_, partition))| (key, partition)).collect_by_insert()
     }
 
     /// The latest state of the metadata backup.

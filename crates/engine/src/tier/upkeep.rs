@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use milena_support::CollectByInsert;
+
 use super::{Kind, Manifest, Mode, SegmentId, TierSegment};
 use crate::log::Log;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
@@ -139,7 +141,7 @@ pub fn garbage(
 ) -> BTreeSet<SegmentId> {
     assert_eq!(committed.number, earlier.number + 1, "T5: no other writer has listed anything in between");
     assert_eq!((committed.owner_epoch, committed.writer_epoch), (owner_epoch, epoch), "T5: the manifest is the writer's own");
-    let mut garbage: BTreeSet<SegmentId> = earlier.referenced().chain(found.filter(|id| id.epoch <= epoch)).collect();
+    let mut garbage: BTreeSet<SegmentId> = earlier.referenced().chain(found.filter(|id| id.epoch <= epoch)).collect_by_insert();
     for listed in committed.referenced() {
         garbage.remove(&listed);
     }
@@ -148,7 +150,7 @@ pub fn garbage(
 
 /// Those of `found` that `manifest` does not list, and that no later leader can be uploading.
 pub fn orphans(manifest: &Manifest, found: impl Iterator<Item = SegmentId>, epoch: LeaderEpoch) -> BTreeSet<SegmentId> {
-    found.filter(|id| id.epoch <= epoch && !manifest.references(*id)).collect()
+    found.filter(|id| id.epoch <= epoch && !manifest.references(*id)).collect_by_insert()
 }
 
 /// Whether the objects of a topic may be deleted, given that the metadata records its deletion (T8).

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
 use regex::Regex;
 
 use super::{State, Transaction, TransactionShard, TransactionalId};
@@ -39,7 +40,7 @@ impl ListFilter {
         let named = |state: &State| states.iter().any(|name| name == state.name());
         Ok(Self {
             states: (!states.is_empty()).then(|| State::ALL.into_iter().filter(named).collect()),
-            producers: producers.iter().copied().map(ProducerId).collect(),
+            producers: producers.iter().copied().map(ProducerId).collect_by_insert(),
             started_before,
             pattern: (!pattern.is_empty()).then(|| compile_pattern(pattern)).transpose().map_err(InvalidPattern)?,
         })

@@ -14,6 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use milena_client::{CommittedOffset, Consumer, ConsumerRecord, ErrorKind, TopicPartition};
+use milena_support::ByInsert;
 use tokio::task::JoinSet;
 
 use crate::failure::is_rebalance;
@@ -43,7 +44,7 @@ impl AutoCommits {
 
     /// Commits the starting positions of the newly assigned partitions. `polled` has the records of the poll that has just ended.
     pub(super) fn on_poll(&mut self, consumer: &Consumer, polled: &[ConsumerRecord]) {
-        let assignment = BTreeSet::from_iter(consumer.assignment());
+        let assignment = BTreeSet::by_insert(consumer.assignment());
         self.started.retain(|partition| assignment.contains(partition));
         let mut starts = Vec::new();
         for partition in assignment.difference(&self.started) {

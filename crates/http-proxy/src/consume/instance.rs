@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use milena_client::{CommittedOffset, Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio::time::{sleep, sleep_until, timeout};
@@ -204,8 +205,8 @@ impl Instance {
             Ok(records) => records,
             Err(failure) => return drop(reply.send(Err(failure))),
         };
-        let topics: BTreeSet<&str> = records.iter().map(ConsumerRecord::topic).collect();
-        if let Err(failure) = access.require_reading(&clients, topics.into_iter().map(str::to_owned).collect()).await {
+        let topics: BTreeSet<&str> = records.iter().map(ConsumerRecord::topic).collect_by_insert();
+        if let Err(failure) = access.require_reading(&clients, topics.into_iter().map(str::to_owned).collect_by_insert()).await {
             self.put_back(&records);
             return drop(reply.send(Err(failure)));
         }
@@ -321,8 +322,8 @@ impl Instance {
 
     fn topics(&self) -> BTreeSet<String> {
         match &self.source {
-            Source::Topics(topics) => topics.iter().cloned().collect(),
-            Source::Pattern => self.consumer.assignment().iter().map(|partition| partition.topic().to_owned()).collect(),
+            Source::Topics(topics) => topics.iter().cloned().collect_by_insert(),
+            Source::Pattern => self.consumer.assignment().iter().map(|partition| partition.topic().to_owned()).collect_by_insert(),
             Source::Nothing | Source::Partitions => BTreeSet::new(),
         }
     }
@@ -358,8 +359,9 @@ fn short_prefix(records: &[ConsumerRecord]) -> &[ConsumerRecord] {
 
 /// The client would retry the commit of an unknown partition until its timeout, and the instance would serve nothing meanwhile.
 async fn commit(consumer: &Consumer, clients: &Clients, offsets: Vec<(TopicPartition, CommittedOffset)>) -> Result<Reply> {
-    let assigned: BTreeSet<TopicPartition> = consumer.assignment().into_iter().collect();
-    let others: BTreeSet<&TopicPartition> = offsets.iter().map(|(partition, _)| partition).filter(|it| !assigned.contains(it)).collect();
+    let assigned: BTreeSet<TopicPartition> = consumer.assignment().into_iter().collect_by_insert();
+    let others: BTreeSet<&TopicPartition> =
+        offsets.iter().map(|(partition, _)| partition).filter(|it| !assigned.contains(it)).collect_by_insert();
     for partitions in Vec::from_iter(others).chunk_by(|first, second| first.topic() == second.topic()) {
         let count = clients.admin.describe_topic(partitions[0].topic()).await?.partitions.len();
         if let Some(unknown) = partitions.iter().find(|it| !usize::try_from(it.partition()).is_ok_and(|index| index < count)) {

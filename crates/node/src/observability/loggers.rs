@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use milena_config::describe::{Entry, Source};
 use milena_config::dynamic::Operation;
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 
 /// Everything that has no level of its own follows it.
 const ROOT: &str = "root";
@@ -124,7 +124,7 @@ impl fmt::Debug for Loggers {
 impl Loggers {
     /// `directives`: the value of `log.level`. Where it names no level for all, that is `info`.
     pub fn new(directives: &str) -> Result<Self, DirectiveError> {
-        let mut start = BTreeMap::from([(ROOT_LEVEL.0.to_owned(), ROOT_LEVEL.1.to_owned())]);
+        let mut start = BTreeMap::by_insert([(ROOT_LEVEL.0.to_owned(), ROOT_LEVEL.1.to_owned())]);
         for directive in directives.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
             let parsed = parse(directive);
             let unknown = || DirectiveError { value: directives.to_owned(), directive: directive.to_owned() };

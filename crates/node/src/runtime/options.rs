@@ -106,7 +106,7 @@ impl Options {
 /// Once for each setting that is new and changes nothing: its writer may think otherwise.
 fn tell_what_has_no_effect(before: &Levels, after: &Levels) {
     let set = |levels: &Levels| -> BTreeSet<(String, String)> {
-        levels.cluster.iter().chain(levels.broker.iter()).map(|(name, value)| (name.clone(), value.clone())).collect()
+        levels.cluster.iter().chain(levels.broker.iter()).map(|(name, value)| (name.clone(), value.clone())).collect_by_insert()
     };
     for (name, _) in set(after).difference(&set(before)) {
         let row = broker::row(name);

@@ -7,6 +7,7 @@ use milena_admin::offset_reset::{self, Activity, CommitError, GroupKind};
 use milena_admin::partitions::Offsets;
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_support::ByInsert;
 
 use super::{Change, Error, Result, Review, Reviewed, refused};
 
@@ -45,13 +46,13 @@ impl Change for Skip {
             GroupKind::Share => admin.list_share_group_offsets(group).await?.remove(partition).transpose()?.and_then(|it| it.start_offset),
         };
         live_seek::check_skip(admin, partition, *record, position).await?;
-        let destinations = BTreeMap::from([(partition.clone(), Destination::Past(*record))]);
-        live_seek::resolve(admin, &destinations, &Positions::from([(partition.clone(), position)])).await?;
+        let destinations = BTreeMap::by_insert([(partition.clone(), Destination::Past(*record))]);
+        live_seek::resolve(admin, &destinations, &Positions::by_insert([(partition.clone(), position)])).await?;
         Ok(Review::of(format!("The group will not read offset {record} of {partition}. The record stays in the topic.")))
     }
 
     async fn perform(&self, admin: &Admin, _: Reviewed) -> Result<()> {
-        let offsets = Offsets::from([(self.partition.clone(), self.record + 1)]);
+        let offsets = Offsets::by_insert([(self.partition.clone(), self.record + 1)]);
         offset_reset::commit(admin, &self.group, self.kind, &offsets).await.map_err(|error| match error {
             CommitError::Client(error) => error.into(),
             CommitError::Partitions { mut failed, .. } => failed.swap_remove(0).1.into(),

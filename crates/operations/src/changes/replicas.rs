@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::admin::{Admin, Each, Reassignment, ReplicationFactorChange};
 use milena_client::{ErrorKind, TopicPartition};
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::{Change, Result, Review, Reviewed, join, outdated, refused};
 use crate::replication_factor::{self, FEWER_REPLICAS};
@@ -87,7 +87,7 @@ impl Change for StopMove {
     }
 
     async fn perform(&self, admin: &Admin, _: Reviewed) -> Result<()> {
-        let results = admin.try_alter_reassignments(&BTreeMap::from([(self.0.clone(), None)]), ReplicationFactorChange::Allow).await?;
+        let results = admin.try_alter_reassignments(&BTreeMap::by_insert([(self.0.clone(), None)]), ReplicationFactorChange::Allow).await?;
         Ok(results.into_values().collect::<milena_client::Result<()>>()?)
     }
 }

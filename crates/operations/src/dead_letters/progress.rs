@@ -12,6 +12,7 @@ use milena_admin::partitions::{Offsets, look_up};
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{CommittedOffset, ConsumerRecord, TopicPartition};
 use milena_fields::Verdict;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::filter::Filter;
 use super::{Error, Letter, Origin, ReplayLock, Writer};
@@ -69,7 +70,7 @@ pub async fn record_single(admin: &Admin, letter: &Letter) -> Result<(), NotReco
         return Ok(());
     }
     done.add_single(letter.record.offset())?;
-    Ok(progress.commit(&origin, &BTreeMap::from([(partition.clone(), done.to_commit())])).await?)
+    Ok(progress.commit(&origin, &BTreeMap::by_insert([(partition.clone(), done.to_commit())])).await?)
 }
 
 async fn progress_of(admin: &Admin, letter: &Letter) -> Result<(Progress, Done), Error> {
@@ -100,7 +101,7 @@ impl Progress {
             let done = committed
                 .iter()
                 .filter_map(|(name, it)| Some((name.clone(), Done::decode(it.offset, &it.metadata, *self.ends.get(name)?))));
-            self.stored.insert(origin.clone(), done.collect());
+            self.stored.insert(origin.clone(), done.collect_by_insert());
         }
         Ok(&self.stored[origin])
     }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::Producer;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::target::is_about_record;
 use super::{Error, Letter, Origin, Pending, ReplayLock, Target};
@@ -34,7 +35,7 @@ impl Replay {
         let lock = pending.progress.lock().await?;
         let mut replay = Self { pending, lock, producer, targets, unrecorded: Vec::new(), ahead: Vec::new(), suspects: 0, sent: 0 };
         let prepared = async {
-            replay.pending.restart_with(replay.targets.keys().cloned().collect()).await?;
+            replay.pending.restart_with(replay.targets.keys().cloned().collect_by_insert()).await?;
             replay.record_all().await
         };
         match prepared.await {
@@ -102,7 +103,7 @@ impl Replay {
         self.unrecorded.push(letter.origin());
         if self.unrecorded.len() == MAX_UNRECORDED {
             self.lock.check().await?;
-            for origin in BTreeSet::from_iter(std::mem::take(&mut self.unrecorded)) {
+            for origin in BTreeSet::by_insert(std::mem::take(&mut self.unrecorded)) {
                 self.pending.record(&origin, &self.ahead).await?;
             }
         }

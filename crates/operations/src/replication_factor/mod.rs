@@ -11,6 +11,7 @@ use milena_client::TopicPartition;
 use milena_client::admin::{Admin, ConfigResource, PartitionDescription, Reassignment, ReplicationFactorChange};
 use milena_config::dynamic::MAINTENANCE;
 use milena_engine::balance::{Broker, BrokerState, Disk};
+use milena_support::CollectByInsert;
 use serde::Serialize;
 
 use self::placement::{Cluster, Replicas, Stored};
@@ -99,7 +100,7 @@ impl Plan {
         if self.targets.is_empty() {
             return Ok(());
         }
-        let targets = self.targets.iter().map(|(partition, brokers)| (partition.clone(), Some(brokers.clone()))).collect();
+        let targets = self.targets.iter().map(|(partition, brokers)| (partition.clone(), Some(brokers.clone()))).collect_by_insert();
         admin.try_alter_reassignments(&targets, ReplicationFactorChange::Allow).await?.into_values().collect()
     }
 }
@@ -128,7 +129,7 @@ pub async fn remaining_bytes(
     moving: &BTreeMap<TopicPartition, Reassignment>,
     partitions: &[(TopicPartition, PartitionDescription)],
 ) -> BTreeMap<TopicPartition, Option<u64>> {
-    let involved: BTreeSet<i32> = moving.values().flat_map(|it| it.replicas.iter().copied()).collect();
+    let involved: BTreeSet<i32> = moving.values().flat_map(|it| it.replicas.iter().copied()).collect_by_insert();
     let (storage, _) = disks::storage(admin, involved.into_iter()).await;
     let mut remaining = BTreeMap::new();
     for (partition, described) in partitions {

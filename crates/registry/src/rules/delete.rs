@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::{Change, Deleted, Rules, Selector};
@@ -81,7 +82,7 @@ impl Rules<'_> {
         }
         let context = context_of(subject);
         let unused = versions.iter().filter(|version| !self.state.with_id(context, version.id).any(|user| stays(user)));
-        let erased: BTreeMap<_, _> = unused.map(|version| (version.id, version.stored.guid)).collect();
+        let erased: BTreeMap<_, _> = unused.map(|version| (version.id, version.stored.guid)).collect_by_insert();
         let mut records: Vec<Record> = erased.into_iter().map(|(id, guid)| Record::erased(context, id, guid)).collect();
         records.extend(versions.iter().flat_map(|version| self.state.tombstones(&Key::of_version(subject, version.number))));
         if !self.state.versions(subject).any(|version| stays(version)) {

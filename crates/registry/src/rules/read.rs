@@ -136,7 +136,7 @@ impl<'a> Rules<'a> {
         let of_subjects = self.state.subjects().filter(|subject| is_visible(subject)).map(context_of);
         let kept = self.state.contexts.iter().filter(|(_, context)| !context.was_deleted).map(|(prefix, _)| prefix.as_str());
         let prefixes = kept.filter(|prefix| is_visible(prefix)).chain(of_subjects);
-        query.page(prefixes.map(subject::name_of).chain(["."]).collect::<BTreeSet<_>>())
+        query.page(prefixes.map(subject::name_of).chain(["."]).collect_by_insert::<BTreeSet<_>>())
     }
 
     pub(crate) fn version_numbers(&self, subject: &str, query: &Query) -> Result<Value> {
@@ -151,7 +151,7 @@ impl<'a> Rules<'a> {
     pub(crate) fn referenced_by(&self, subject: &str, selector: Selector, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
         let version = self.select(subject, selector, Deleted::Excluded).or_else(|_| self.select(subject, selector, Deleted::Included))?;
         let referrers = self.state.referrers(version).filter(|it| query.deleted().includes(it) && is_visible(&it.subject));
-        query.page(referrers.map(|it| it.id).collect::<BTreeSet<_>>())
+        query.page(referrers.map(|it| it.id).collect_by_insert::<BTreeSet<_>>())
     }
 
     pub(crate) fn latest_with_metadata(&self, subject: &str, query: &Query) -> Result<Value> {
@@ -234,7 +234,7 @@ impl<'a> Rules<'a> {
 
     pub(crate) fn subjects_of_id(&self, id: i32, query: &Query, is_visible: Visible<'_>) -> Result<Value> {
         let users = self.users(id, query, is_visible)?.into_iter().filter(|version| query.deleted().includes(version));
-        query.page(users.map(|version| &*version.subject).collect::<BTreeSet<_>>())
+        query.page(users.map(|version| &*version.subject).collect_by_insert::<BTreeSet<_>>())
     }
 
     pub(crate) fn versions_of_id(&self, id: i32, query: &Query, is_visible: Visible<'_>) -> Result<Value> {

@@ -14,6 +14,7 @@ use milena_engine::transaction::{Identity, Partitions};
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use milena_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::errors::transaction::fenced_as;
 use super::{fenced, find_coordinator};
@@ -36,7 +37,7 @@ async fn add(context: &Context<'_>, request: AddOffsetsToTxnRequest) -> ErrorCod
     let enlistment = Enlistment {
         id: request.transactional_id.clone(),
         producer,
-        partitions: Partitions::from([(OFFSETS_TOPIC.into(), [index].into())]),
+        partitions: Partitions::by_insert([(OFFSETS_TOPIC.into(), [index].into_iter().collect_by_insert())]),
         verify_only: false,
     };
     let code = context.broker.coordinator.enlist(context.replicas, enlistment).await.code(OFFSETS_TOPIC, index);

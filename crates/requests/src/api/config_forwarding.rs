@@ -15,6 +15,7 @@ use milena_engine::metadata::{AlterConfigs, ConfigChange, ConfigResource};
 use milena_node::runtime::refusal::Refusal;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::{alter_configs_request as replace, incremental_alter_configs_request as each};
+use milena_support::CollectByInsert;
 
 use super::forwarding::{self, Route};
 use crate::api::context::Context;
@@ -62,7 +63,7 @@ async fn check_own(context: &Context<'_>, change: &ConfigChange) -> Outcome {
     let old = context.node.image().configs(&ConfigResource::broker(cluster.node)).cloned().unwrap_or_default();
     let (touches_security, new) = match change {
         ConfigChange::Replace(settings) => {
-            let new: Overrides = settings.iter().cloned().collect();
+            let new: Overrides = settings.iter().cloned().collect_by_insert();
             (old.keys().chain(new.keys()).any(|name| security::is_known(name)), new)
         }
         ConfigChange::Each(operations) => {

@@ -39,7 +39,7 @@ async fn delete(context: &Context<'_>, request: DeleteShareGroupOffsetsRequest) 
         Ok(image.topic(name).ok_or(Refusal::of(ErrorCode::UnknownTopicOrPartition))?.id)
     };
     let topics: Vec<_> = request.topics.into_iter().map(|asked| (resolve(&asked.topic_name), asked.topic_name)).collect();
-    let ids = topics.iter().filter_map(|(id, _)| id.as_ref().ok().copied()).collect();
+    let ids = topics.iter().filter_map(|(id, _)| id.as_ref().ok().copied()).collect_by_insert();
     let work = ask(context, &group, ShareOperation::BeginDelete(Some(ids))).await?.work;
     let with_state = work.delete.clone();
     let failures = Box::pin(perform(context, &group, work, &BTreeMap::new())).await?;

@@ -3,6 +3,7 @@
 use milena_client::wire::Request;
 use milena_node::runtime::refusal::Refusal;
 use milena_protocol::messages::*;
+use milena_support::CollectByInsert;
 
 /// A request of a `cluster` row of the API table.
 pub(super) trait Denied: Request {
@@ -62,7 +63,7 @@ impl Denied for alter_user_scram_credentials_request::AlterUserScramCredentialsR
     fn denied(self, _version: i16, refusal: Refusal) -> Self::Response {
         use alter_user_scram_credentials_response::{AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult};
         let users = self.deletions.into_iter().map(|asked| asked.name).chain(self.upsertions.into_iter().map(|asked| asked.name));
-        let (users, error_code) = (users.collect::<std::collections::BTreeSet<_>>(), refusal.error.code());
+        let (users, error_code) = (users.collect_by_insert::<std::collections::BTreeSet<_>>(), refusal.error.code());
         let result =
             |user| AlterUserScramCredentialsResult { user, error_code, error_message: refusal.message.clone(), ..Default::default() };
         AlterUserScramCredentialsResponse { results: users.into_iter().map(result).collect(), ..Default::default() }

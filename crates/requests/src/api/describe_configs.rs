@@ -28,6 +28,7 @@ use milena_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use milena_protocol::{Budget, ErrorCode};
+use milena_support::CollectByInsert;
 
 use super::access::Operation;
 use super::configs::{BROKER_LOGGER, authorize, check_is_this_broker, invalid};
@@ -73,7 +74,7 @@ fn describe(context: &Context<'_>, asked: DescribeConfigsResource, wanted: Wante
     };
     match entries_within(context, told.resource_type, &told.resource_name, budget) {
         Ok(entries) => {
-            let named: Option<BTreeSet<String>> = asked.configuration_keys.map(|keys| keys.into_iter().collect());
+            let named: Option<BTreeSet<String>> = asked.configuration_keys.map(|keys| keys.into_iter().collect_by_insert());
             let is_wanted = |entry: &Entry| named.as_ref().is_none_or(|keys| keys.contains(&entry.name));
             let configs = entries.into_iter().filter(is_wanted).map(|entry| to_wire(entry, wanted));
             DescribeConfigsResult { configs: configs.collect(), ..told }

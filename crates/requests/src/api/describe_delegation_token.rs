@@ -16,6 +16,7 @@ use milena_protocol::messages::describe_delegation_token_response::{
     DescribeDelegationTokenResponse, DescribedDelegationToken, DescribedDelegationTokenRenewer,
 };
 use milena_security::delegation::TokenKey;
+use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
 use super::delegation_tokens::{self, split};
@@ -27,7 +28,7 @@ pub(super) async fn handle(context: &Context<'_>, request: DescribeDelegationTok
         Err(error) => return DescribeDelegationTokenResponse { error_code: error.code(), ..Default::default() },
     };
     let text = |owner: DescribeDelegationTokenOwner| format!("{}:{}", owner.principal_type, owner.principal_name);
-    let owners: Option<BTreeSet<String>> = request.owners.map(|owners| owners.into_iter().map(text).collect());
+    let owners: Option<BTreeSet<String>> = request.owners.map(|owners| owners.into_iter().map(text).collect_by_insert());
     let is_wanted = |token: &&DelegationToken| owners.as_ref().is_none_or(|owners| token.principals().any(|it| owners.contains(it)));
     let (caller, image) = (context.principal().to_string(), context.node.image());
     let is_visible = |token: &&DelegationToken| {

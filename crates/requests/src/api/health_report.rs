@@ -82,7 +82,7 @@ fn node_report(broker: &Broker, sizes: &LogSizes) -> NodeReport {
         report.retention_waits = broker.maintenance.housekeeping.waits.report();
         report.retention_defaults = retention_defaults(&broker.node.options.config().topic_defaults());
         report.cluster_links = broker.links.troubled(&broker.node);
-        report.client_racks = broker.node.client_racks.racks().map(str::to_owned).collect();
+        report.client_racks = broker.node.client_racks.racks().map(str::to_owned).collect_by_insert();
         report.store_route_problem = broker.replicas.store_route_problem();
         report.disks = disks(&broker.replicas, sizes);
         report.commit_delay = commit_delay(&broker.replicas);
@@ -162,7 +162,7 @@ fn disks(replicas: &Replicas, sizes: &LogSizes) -> Vec<DiskReport> {
 fn cluster_report(image: &Image, (quorum, voters): (QuorumView, BTreeMap<i32, VoterProbe>)) -> ClusterReport {
     let mut report = ClusterReport::default();
     (report.quorum, report.voters) = (quorum, voters);
-    report.brokers = image.brokers().map(|broker| (broker.id.get(), registration(image, broker.id))).collect();
+    report.brokers = image.brokers().map(|broker| (broker.id.get(), registration(image, broker.id))).collect_by_insert();
     report
 }
 

@@ -9,6 +9,7 @@ use milena_engine::types::{LeaderEpoch, Offset, PartitionIndex};
 use milena_node::runtime::refusal::Refusal;
 use milena_protocol::ErrorCode;
 use milena_reports::live_seek::{self as wire, Action, Member, Obstacle, Partition, Replacement, SeekRequest};
+use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
 use super::context::Context;
@@ -59,7 +60,7 @@ fn report_moves(context: &Context<'_>, group: &str, replacements: &[Replacement]
     context.node.metrics.offset_commits.add(replacements.len() as u64);
     let offsets = replacements.iter().map(|it| (it.partition.0.as_str(), PartitionIndex(it.partition.1), Offset(it.offset)));
     context.log_group_move("LiveSeek", group, offsets);
-    let topics: BTreeSet<&str> = replacements.iter().map(|replacement| replacement.partition.0.as_str()).collect();
+    let topics: BTreeSet<&str> = replacements.iter().map(|replacement| replacement.partition.0.as_str()).collect_by_insert();
     for topic in topics {
         let happening = || Happening::OutsideCommit { group: group.to_owned(), topic: topic.to_owned() };
         context.broker.audit.note(context.node, || Sample { actor: context.actor(), happening: happening() });

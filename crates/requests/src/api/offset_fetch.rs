@@ -30,6 +30,7 @@ use milena_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
 use super::repeats::Repeats;
@@ -160,7 +161,7 @@ async fn fetch(
     // Sorted before the shard's lock is taken: under it each partition is looked at once, and only what is there is copied.
     let asked = wanted.map(|wanted| distinct(&wanted, repeats).map(|distinct| (wanted, distinct))).transpose()?;
     if let Some((_, distinct)) = &asked {
-        let by_name: BTreeMap<&str, _> = distinct.iter().map(|((name, _), partitions)| (name.as_str(), partitions)).collect();
+        let by_name: BTreeMap<&str, _> = distinct.iter().map(|((name, _), partitions)| (name.as_str(), partitions)).collect_by_insert();
         let is_asked = |name: &str, index| by_name.get(name).is_some_and(|partitions| partitions.contains(&PartitionIndex(index)));
         Box::pin(shard.store_empty_starts(context.replicas, &group, is_asked)).await;
     }
@@ -174,7 +175,7 @@ async fn fetch(
             let found = machine.fetch_offsets(&group, (&topic, id), &partitions, stability);
             ((topic, id), found)
         };
-        Ok::<_, Refusal>((wanted, distinct.into_iter().map(find).collect::<Found>()))
+        Ok::<_, Refusal>((wanted, distinct.into_iter().map(find).collect_by_insert::<Found>()))
     };
     let (wanted, found) = shard.read(look).await??;
     let is_visible = |topic: &Wanted| is_named || context.allows_silently(Operation::Describe, Resource::topic(&topic.name));
@@ -206,7 +207,10 @@ fn everything(machine: &GroupShard, group: &GroupId, image: &Image, version: i16
         Some(Wanted { name: name.to_string(), id: id.filter(|_| version >= 10).unwrap_or_default(), error: None, partitions })
     };
     let wanted: Vec<Wanted> = machine.committed_partitions(group).into_iter().filter_map(wanted).collect();
-    let distinct = wanted.iter().map(|wanted| (wanted.key(), wanted.partitions.iter().copied().map(PartitionIndex).collect())).collect();
+    let distinct = wanted
+        .iter()
+        .map(|wanted| (wanted.key(), wanted.partitions.iter().copied().map(PartitionIndex).collect_by_insert()))
+        .collect_by_insert();
     (wanted, distinct)
 }
 

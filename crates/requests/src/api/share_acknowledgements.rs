@@ -12,6 +12,7 @@ use milena_engine::share::{AcknowledgeError, Acknowledgement, Span, Verdict, Wri
 use milena_engine::types::Offset;
 use milena_node::runtime::refusal::Refusal;
 use milena_protocol::ErrorCode;
+use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
 use super::leader_hint::LeaderHint;
@@ -75,7 +76,7 @@ pub(super) async fn acknowledge(
         };
         (partition, result)
     });
-    join_all(finished).await.into_iter().collect()
+    join_all(finished).await.into_iter().collect_by_insert()
 }
 
 pub(super) fn lock_timeout_ms(config: &ShareConfig) -> i32 {

@@ -71,7 +71,7 @@ async fn serve(context: &Context<'_>, request: &ShareFetchRequest) -> Result<Sha
     }
     let acknowledged = acknowledge(context, &id, request.is_renew_ack, batches).await;
     let config = share_config(context.node, &id.group);
-    let mut fetched: Fetched = named.iter().map(|partition| (*partition, PartitionData::default())).collect();
+    let mut fetched: Fetched = named.iter().map(|partition| (*partition, PartitionData::default())).collect_by_insert();
     if epoch == CLOSING_EPOCH {
         session.release(&broker.node, &id.member);
     } else if !request.is_renew_ack {

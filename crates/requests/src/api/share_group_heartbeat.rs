@@ -16,6 +16,7 @@ use milena_node::runtime::refusal::Refusal;
 use milena_protocol::Uuid;
 use milena_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use milena_protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupHeartbeatResponse, TopicPartitions};
+use milena_support::CollectByInsert;
 
 use super::access::{Operation, Resource};
 use super::as_java::java_address;
@@ -54,7 +55,7 @@ async fn heartbeat(context: &Context<'_>, request: ShareGroupHeartbeatRequest) -
         client_id: context.client_id().into_owned(),
         client_host: java_address(context.facts.peer.ip()),
         rack: request.rack_id,
-        topics: request.subscribed_topic_names.map(|names| names.into_iter().map(TopicName::from).collect()),
+        topics: request.subscribed_topic_names.map(|names| names.into_iter().map(TopicName::from).collect_by_insert()),
         is_repeated: false,
     };
     heartbeat.validate(&group)?;

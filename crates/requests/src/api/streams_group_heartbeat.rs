@@ -136,7 +136,9 @@ async fn create_internal_topics(context: &Context<'_>, response: &mut Response) 
 }
 
 fn from_wire(context: &Context<'_>, request: StreamsGroupHeartbeatRequest) -> Heartbeat {
-    let tasks = |tasks: Vec<request::TaskIds>| tasks.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect();
+    let tasks = |tasks: Vec<request::TaskIds>| {
+        tasks.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect_by_insert()
+    };
     let topology =
         |it: request::Topology| Topology { epoch: it.epoch, subtopologies: it.subtopologies.into_iter().map(subtopology).collect() };
     Heartbeat {

@@ -28,6 +28,7 @@ use milena_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use milena_storage::replica::partition::Partition;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::access::{Operation, Resource};
 use super::errors::transaction::of_verification;
@@ -134,7 +135,7 @@ async fn verify(context: &Context<'_>, id: &str, producer: Identity, partition: 
     if !verification::is_enabled(&broker.node, protocol) {
         return Ok(Verification::Disabled);
     }
-    let partitions = Partitions::from([(OFFSETS_TOPIC.into(), [partition.index].into())]);
+    let partitions = Partitions::by_insert([(OFFSETS_TOPIC.into(), [partition.index].into_iter().collect_by_insert())]);
     let enlistment = Enlistment { id: id.to_owned(), producer, partitions, verify_only: protocol == Protocol::V1 };
     match broker.coordinator.verify(&broker.replicas, enlistment, guard.coordinator_epoch()).await.code(OFFSETS_TOPIC, partition.index) {
         ErrorCode::None => Ok(Verification::Confirmed(guard)),

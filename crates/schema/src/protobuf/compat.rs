@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 
+use milena_support::CollectByInsert;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor, OneofDescriptor, Syntax};
 
 use super::Protobuf;
@@ -126,7 +127,7 @@ fn compare_oneofs(message: &MessageDescriptor, written: &MessageDescriptor, find
     for oneof in message.oneofs().filter(|oneof| !oneof.is_synthetic()) {
         let sources = oneof.fields().filter_map(|field| written.get_field(field.number()));
         let independent: BTreeSet<String> =
-            sources.map(|it| real_oneof(&it).map_or_else(|| it.name().to_owned(), |of| of.name().to_owned())).collect();
+            sources.map(|it| real_oneof(&it).map_or_else(|| it.name().to_owned(), |of| of.name().to_owned())).collect_by_insert();
         if independent.len() > 1 {
             let names = independent.into_iter().collect::<Vec<_>>().join(", ");
             let reason = format_args!("the writer can set {names} together, and the reader's oneof keeps only one of them");

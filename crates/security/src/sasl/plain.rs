@@ -5,6 +5,7 @@ use std::fmt;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
+use milena_support::CollectByInsert;
 
 use super::{SaslError, text};
 use crate::jaas::Entry;
@@ -14,7 +15,13 @@ pub struct Users(BTreeMap<String, Digest>);
 
 impl Users {
     pub fn new(entry: &Entry) -> Self {
-        Self(entry.options.with_prefix("user_").map(|(user, password)| (user.to_owned(), digest(&SHA256, password.as_bytes()))).collect())
+        Self(
+            entry
+                .options
+                .with_prefix("user_")
+                .map(|(user, password)| (user.to_owned(), digest(&SHA256, password.as_bytes())))
+                .collect_by_insert(),
+        )
     }
 
     /// The user that a client's message names, if it is one of these. Any other name may be a mistyped password.

@@ -11,7 +11,7 @@ use milena_engine::log::checkpoint::Offsets;
 use milena_engine::log::marks::LogMarks;
 use milena_engine::log::own_file::ByPartition;
 use milena_engine::types::Offset;
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 
 use super::Replicas;
 use super::partition::Partition;
@@ -106,7 +106,7 @@ impl Replicas {
     fn update_high_watermarks(&self, changes: &Changes, directory: &Path, listed: &mut Offsets) -> bool {
         if !self.is_complete(changes) {
             let here = self.standings(directory).into_iter().filter(|standing| standing.folder.parent() == Some(directory));
-            *listed = here.map(|standing| ((standing.topic, standing.index), standing.high_watermark)).collect();
+            *listed = here.map(|standing| ((standing.topic, standing.index), standing.high_watermark)).collect_by_insert();
             return true;
         }
         let mut has_changed = false;

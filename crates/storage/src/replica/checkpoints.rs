@@ -7,6 +7,7 @@ use milena_engine::log::marks::LogMarks;
 use milena_engine::log::own_file::ByPartition;
 use milena_node::log::PartitionFiles;
 use milena_node::log::closing::Left;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::Replicas;
 use super::log_dirs::Standing;
@@ -33,7 +34,11 @@ impl Replicas {
         self.log_directories.remove_resume_points()?;
         let written = self.log_directories.write_closed_logs(|directory| {
             let here = self.partitions_in(directory);
-            here.iter().filter(|partition| partition.lies_in(directory)).filter_map(|partition| partition.closed().transpose()).collect()
+            here.iter()
+                .filter(|partition| partition.lies_in(directory))
+                .filter_map(|partition| partition.closed().transpose())
+                .collect::<Result<Vec<_>, _>>()
+                .map(ByInsert::by_insert)
         });
         if let Err(error) = written {
             // The stop is clean without them, and the next start takes longer.
@@ -88,7 +93,7 @@ impl Replicas {
     pub(super) fn marks_in(&self, directory: &Path) -> ByPartition<LogMarks> {
         let hosted = self.partitions.hosted();
         let here = hosted.topics_with_held().flat_map(|topic| topic.partitions()).filter(|partition| partition.lies_in(directory));
-        here.filter_map(|partition| Some(((partition.topic_id, partition.index), partition.marks()?))).collect()
+        here.filter_map(|partition| Some(((partition.topic_id, partition.index), partition.marks()?))).collect_by_insert()
     }
 
     /// Writes the checkpoint of a directory that says where compaction ended.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, OffsetReset, SeekTo, TopicPartition};
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::queue::incoming;
 use super::{Instance, tombstones};
@@ -155,7 +156,7 @@ impl Changelogs {
     pub(super) fn remaining(&self) -> BTreeMap<TopicPartition, i64> {
         let positions = self.consumer.positions();
         let left = |partition, followed: &Followed| (followed.end - positions.get(partition).map_or(followed.start, |at| at.offset)).max(0);
-        self.followed.iter().map(|(partition, followed)| (partition.clone(), left(partition, followed))).collect()
+        self.followed.iter().map(|(partition, followed)| (partition.clone(), left(partition, followed))).collect_by_insert()
     }
 
     /// How many offsets `partition` is behind its current end, once a fetch has told.
@@ -176,5 +177,5 @@ pub(super) async fn offsets(admin: &Admin, partitions: &[TopicPartition], spec: 
         Some(Err(error)) => Err(Error::from(error.clone()).context(partition)),
         Some(Ok(None)) | None => Err(Error::new(ErrorKind::Topic, format!("the broker reports no offset for {partition}"))),
     };
-    partitions.iter().map(offset).collect()
+    partitions.iter().map(offset).collect::<Result<Vec<_>>>().map(ByInsert::by_insert)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupOffset};
+use milena_support::{ByInsert, CollectByInsert};
 use tokio::time::Instant;
 
 use super::contents::has_records;
@@ -32,14 +33,14 @@ const DELETE_WITH_CHANGELOG: &str =
 
 /// Fails if the topology abandons records or state, or moves the keys of a store.
 pub(super) async fn check(admin: &Admin, environment: &Environment, directory: &StateDirectory) -> Result<()> {
-    let existing: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect();
+    let existing: BTreeSet<String> = admin.list_topics().await?.into_iter().map(|topic| topic.name).collect_by_insert();
     let application = environment.config.application_id.as_str();
     let unused = unused_topics(environment, &existing);
     if unused.is_empty() && environment.graph.internal_topics().next().is_none() {
         return Ok(());
     }
     let recorded = admin.list_group_offsets(application).await?;
-    let committed: BTreeMap<_, _> = recorded.iter().map(|(key, at)| (key.clone(), at.offset)).collect();
+    let committed: BTreeMap<_, _> = recorded.iter().map(|(key, at)| (key.clone(), at.offset)).collect_by_insert();
     // Without offsets, the input is processed as by a new application. `losses` checks that it is one.
     if committed.is_empty() {
         return Ok(());
@@ -172,7 +173,7 @@ async fn assigned_topics(admin: &Admin, application: &str, wait: Duration) -> Re
     loop {
         let group = admin.describe_group(application).await?;
         let partitions = group.members.iter().flat_map(|member| &member.assignment);
-        let assigned = BTreeSet::from_iter(partitions.map(|partition| partition.topic().to_owned()));
+        let assigned = BTreeSet::by_insert(partitions.map(|partition| partition.topic().to_owned()));
         if group.members.is_empty() || !group.state.ends_with("Rebalance") || Instant::now() >= deadline {
             return Ok(assigned);
         }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use milena_client::{AssignorMember, CustomAssignor, MemberAssignment, TopicPartition};
-use milena_support::lock;
+use milena_support::{ByInsert, CollectByInsert, lock};
 use serde::{Deserialize, Serialize};
 
 use super::Instance;
@@ -76,7 +76,7 @@ impl Membership {
             let tasks = (0..part.task_count(counts)).map(|partition| TaskId { subtopology, partition });
             if is_logged { group.stateful.extend(tasks) } else { group.stateless.extend(tasks) }
         }
-        let processes = Vec::from_iter(BTreeSet::from_iter(members.iter().map(|(_, report)| &report.process)));
+        let processes = Vec::from_iter(BTreeSet::by_insert(members.iter().map(|(_, report)| &report.process)));
         group.positions = vec![BTreeMap::new(); processes.len()];
         for (_, report) in members {
             let process = processes.binary_search(&&report.process).expect("every process is listed");
@@ -124,7 +124,7 @@ impl CustomAssignor for Membership {
             Ok(counts) => counts,
             Err(error) => {
                 let refusal = to_json(&Assignment { error: Some(error), ..Assignment::default() });
-                return members.iter().map(|member| (member.id.clone(), MemberAssignment::new([], refusal.clone()))).collect();
+                return members.iter().map(|member| (member.id.clone(), MemberAssignment::new([], refusal.clone()))).collect_by_insert();
             }
         };
         // During a rolling change of the topology, members that read other topics than the leader wait for the next leader.
@@ -148,7 +148,7 @@ impl CustomAssignor for Membership {
             let assignment = Assignment { share, hosts: hosts.clone(), local: local.get(&report.process).cloned(), error: None };
             (member.id.clone(), MemberAssignment::new(partitions, to_json(&assignment)))
         };
-        eligible.iter().zip(shares).map(encode).collect()
+        eligible.iter().zip(shares).map(encode).collect_by_insert()
     }
 
     fn on_assignment(&self, user_data: &[u8]) {
@@ -166,7 +166,7 @@ impl Instance {
     /// The topics that tasks read.
     pub(super) fn input_topics(&self) -> BTreeSet<String> {
         let sources = self.environment.graph.subtopologies.iter().flat_map(|part| &part.sources);
-        sources.map(|(topic, _)| self.environment.topics[*topic].clone()).collect()
+        sources.map(|(topic, _)| self.environment.topics[*topic].clone()).collect_by_insert()
     }
 
     pub(super) fn task_of(&self, partition: &TopicPartition) -> Option<TaskId> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, GroupOffset, OffsetSpec, TopicDescription};
 use milena_client::{ErrorCode, TopicPartition};
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 
 use super::changelogs::offsets;
 use super::contents::{has_stable_records, has_stamped_records};
@@ -184,7 +184,7 @@ impl Evidence<'_> {
         let may_be_unused = self.committed.values().any(is_own) && !have_all_committed;
         let set_by_tool =
             self.committed.iter().filter(|(key, at)| key.topic() == name && !is_own(at) && !(may_be_unused && at.offset == 0));
-        let starts = set_by_tool.map(|(partition, at)| (partition.clone(), at.offset)).collect();
+        let starts = set_by_tool.map(|(partition, at)| (partition.clone(), at.offset)).collect_by_insert();
         if !has_stamped_records(self.admin, self.environment, &starts).await? {
             return Ok(());
         }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::TopicPartition;
 use milena_client::admin::GroupOffset;
+use milena_support::ByInsert;
 
 use super::topics::reset_command;
 use super::usage::{self, hash};
@@ -133,7 +134,7 @@ pub(super) fn check_inputs(environment: &Environment, committed: &Committed) -> 
 fn origin(environment: &Environment, sources: &[TopicId]) -> String {
     let graph = &environment.graph;
     let inputs = graph.inputs().filter(|input| !graph.is_internal(*input) && sources.iter().any(|it| graph.stems_from(*it, *input)));
-    let names = BTreeSet::from_iter(inputs.map(|input| environment.topics[input].as_str()));
+    let names = BTreeSet::by_insert(inputs.map(|input| environment.topics[input].as_str()));
     hash(&Vec::from_iter(names).join(","))
 }
 

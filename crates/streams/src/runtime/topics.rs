@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_client::admin::{Admin, ConfigResource, NewTopic, TopicDescription};
 use milena_client::{ErrorCode, Producer};
+use milena_support::ByInsert;
 use tokio::time::Instant;
 
 use super::watermark::MAX_WRITERS;
@@ -192,7 +193,7 @@ pub(super) fn reset_command(environment: &Environment) -> String {
 /// Reads what the application's topics accept. It needs DescribeConfigs, but not on topics that are only read.
 pub(super) async fn read_limits(admin: &Admin, environment: &Environment) -> Result<()> {
     let described =
-        admin.describe_configs(&Vec::from_iter(BTreeSet::from_iter(environment.topics.iter().map(ConfigResource::topic)))).await?;
+        admin.describe_configs(&Vec::from_iter(BTreeSet::by_insert(environment.topics.iter().map(ConfigResource::topic)))).await?;
     let mut limits = BTreeMap::new();
     for (topic, name) in environment.topics.iter().enumerate() {
         let entries = match described.get(&ConfigResource::topic(name)) {

@@ -22,6 +22,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
 use fjall::Slice;
+use milena_support::CollectByInsert;
 
 pub(crate) use self::backend::{Backend, Checkpoint, Logged};
 pub(crate) use self::directory::{Lease, Role, StateDirectory};
@@ -338,7 +339,7 @@ impl Read for Store {
         if to.is_some_and(|to| to <= from) {
             return Ok(Vec::new());
         }
-        let sorted = self.sorted.get_or_init(|| self.dirty.iter().cloned().collect());
+        let sorted = self.sorted.get_or_init(|| self.dirty.iter().cloned().collect_by_insert());
         let mut dirty =
             order.apply(sorted.range::<[u8], _>((Bound::Included(from), to.map_or(Bound::Unbounded, Bound::Excluded)))).peekable();
         let live = |key: &Slice| self.cache[key].stamped().map(|stamped| (key.clone(), stamped));

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use milena_support::{ByInsert, CollectByInsert};
+
 use super::{Graph, NodeId, NodeKind, Subtopology};
 
 pub(super) fn describe(graph: &Graph) -> String {
@@ -34,7 +36,7 @@ fn subtopology(graph: &Graph, index: usize, part: &Subtopology) -> String {
         text += &match &node.kind {
             NodeKind::Source(topic, _) => format!("    Source: {name} (topics: [{}])\n      --> {next}\n", graph.topics[*topic].name),
             NodeKind::Processor(_) => {
-                let stores: BTreeSet<&str> = node.stores.iter().map(|store| graph.stores[*store].name.as_str()).collect();
+                let stores: BTreeSet<&str> = node.stores.iter().map(|store| graph.stores[*store].name.as_str()).collect_by_insert();
                 format!("    Processor: {name} (stores: [{}])\n      --> {next}\n      <-- {previous}\n", Vec::from_iter(stores).join(", "))
             }
             NodeKind::Sink(topic, _) => format!("    Sink: {name} (topic: {})\n      <-- {previous}\n", graph.topics[*topic].name),
@@ -45,8 +47,9 @@ fn subtopology(graph: &Graph, index: usize, part: &Subtopology) -> String {
 
 /// The children of `id`, looking through nodes without a name.
 fn successors(graph: &Graph, id: NodeId) -> BTreeSet<NodeId> {
-    let visible = |child: &NodeId| if graph.nodes[*child].name.is_some() { BTreeSet::from([*child]) } else { successors(graph, *child) };
-    graph.nodes[id].children.iter().flat_map(visible).collect()
+    let visible =
+        |child: &NodeId| if graph.nodes[*child].name.is_some() { BTreeSet::by_insert([*child]) } else { successors(graph, *child) };
+    graph.nodes[id].children.iter().flat_map(visible).collect_by_insert()
 }
 
 fn names(graph: &Graph, ids: impl IntoIterator<Item = NodeId>) -> String {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::ByInsert;
+
 use super::{Graph, StoreId, Subtopology, TopicId, TopicKind};
 use crate::store::Layout;
 
@@ -51,7 +53,7 @@ impl Graph {
         let needs_order =
             |part: &&Subtopology| part.sources.len() > 1 || part.stores.iter().any(|store| self.stores[*store].layout != Layout::KeyValue);
         let sources = self.subtopologies.iter().filter(needs_order).flat_map(|part| &part.sources).map(|(topic, _)| *topic);
-        let upstream = BTreeSet::from_iter(sources.filter(|topic| self.is_internal(*topic)).flat_map(|topic| self.upstream_of(topic)));
+        let upstream = BTreeSet::by_insert(sources.filter(|topic| self.is_internal(*topic)).flat_map(|topic| self.upstream_of(topic)));
         for part in &mut self.subtopologies {
             let has_calls = part.nodes.iter().any(|node| self.calls.contains(node));
             part.is_merged = !has_calls && part.sources.iter().any(|(topic, _)| upstream.contains(topic));

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use fjall::Slice;
+use milena_support::ByInsert;
 use twox_hash::XxHash3_128;
 
 use super::{Graph, StoreId, TopicId, TopicKind, TopicSpec};
@@ -76,8 +77,8 @@ impl Topic<'_> {
 impl Graph {
     /// Renames `topic`, which carries records of `sources` to a join with `stores`, after those. The format must never change.
     pub(crate) fn name_after_join(&mut self, topic: TopicId, sources: &[TopicId], stores: &[StoreId]) {
-        let stores = Vec::from_iter(BTreeSet::from_iter(stores.iter().map(|store| self.stores[*store].name.as_str())));
-        let sources = Vec::from_iter(BTreeSet::from_iter(sources.iter().map(|source| self.topics[*source].name.as_str())));
+        let stores = Vec::from_iter(BTreeSet::by_insert(stores.iter().map(|store| self.stores[*store].name.as_str())));
+        let sources = Vec::from_iter(BTreeSet::by_insert(sources.iter().map(|source| self.topics[*source].name.as_str())));
         let hash = XxHash3_128::oneshot(format!("{}/{}", sources.join(","), stores.join(",")).as_bytes()) as u32;
         let prefix: String = stores[0].chars().take(MAX_NAME_PREFIX).collect();
         let spec = &mut self.topics[topic];

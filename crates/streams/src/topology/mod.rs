@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 pub(crate) use self::internal::{Field, InternalCodec, Topic};
 pub(crate) use self::joined_rows::{JoinedInputs, Rows};
 pub(crate) use self::order::{Closing, Order, TableJoin, WindowedAggregation};
@@ -337,7 +339,7 @@ impl Graph {
 
     fn subtopology(&self, nodes: Vec<NodeId>) -> Subtopology {
         let source = |id: &NodeId| if let NodeKind::Source(topic, _) = self.nodes[*id].kind { Some((topic, *id)) } else { None };
-        let stores: BTreeSet<StoreId> = nodes.iter().flat_map(|id| self.nodes[*id].stores.iter().copied()).collect();
+        let stores: BTreeSet<StoreId> = nodes.iter().flat_map(|id| self.nodes[*id].stores.iter().copied()).collect_by_insert();
         let mut stores: Vec<StoreId> = stores.into_iter().collect();
         // Caches are flushed in this order, so that an update reaches a downstream cache before that one is flushed.
         stores.sort_by_key(|store| self.stores[*store].emitter);

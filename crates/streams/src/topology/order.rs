@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::ByInsert;
+
 use super::{Graph, NodeId, NodeKind, Rows, StoreId, Subtopology, TopicId, TopicKind};
 
 /// How a task takes the records of a topic.
@@ -78,7 +80,7 @@ impl Graph {
 
     /// Whether the records of the topic `input` can become those of `topic`, directly or through repartitions.
     pub(crate) fn stems_from(&self, topic: TopicId, input: TopicId) -> bool {
-        let (mut pending, mut seen) = (vec![topic], BTreeSet::from([topic]));
+        let (mut pending, mut seen) = (vec![topic], BTreeSet::by_insert([topic]));
         while let Some(next) = pending.pop() {
             if self.is_internal(next) {
                 pending.extend(self.sources_of(next).into_iter().filter(|source| seen.insert(*source)));
@@ -95,7 +97,7 @@ impl Graph {
 
     /// `first`, and the nodes of its sub-topology that its records can reach.
     pub(super) fn downstream(&self, first: NodeId) -> impl Iterator<Item = NodeId> {
-        let mut pending = BTreeSet::from([first]);
+        let mut pending = BTreeSet::by_insert([first]);
         std::iter::from_fn(move || pending.pop_first().inspect(|node| pending.extend(&self.nodes[*node].children)))
     }
 
@@ -123,7 +125,7 @@ impl Graph {
 
     pub(super) fn assign_orders(&mut self) {
         let needs_order = |part: &&Subtopology| part.sources.len() > 1 || part.stores.iter().any(|store| !self.commutative.contains(store));
-        let sorted = BTreeSet::from_iter(self.subtopologies.iter().filter(needs_order).flat_map(|part| self.repartitions_before(part)));
+        let sorted = BTreeSet::by_insert(self.subtopologies.iter().filter(needs_order).flat_map(|part| self.repartitions_before(part)));
         for topic in sorted {
             let is_in_cycle = self.repartitions_before(&self.subtopologies[self.writer_of(topic)]).contains(&topic);
             // Records enter every cycle at a sub-topology with a second source, so this breaks all cycles.

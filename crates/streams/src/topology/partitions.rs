@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use super::{Graph, NodeKind, Subtopology, TopicId, TopicKind};
 use crate::{Error, ErrorKind, Result};
 
@@ -66,7 +68,7 @@ impl Graph {
         let mut groups: Vec<BTreeSet<TopicId>> = Vec::new();
         for topics in &self.copartitioned {
             let overlapping = groups.extract_if(.., |group| topics.iter().any(|topic| group.contains(topic)));
-            let merged = overlapping.flatten().chain(topics.iter().copied()).collect();
+            let merged = overlapping.flatten().chain(topics.iter().copied()).collect_by_insert();
             groups.push(merged);
         }
         groups

@@ -9,6 +9,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::ByInsert;
+
 use super::{Graph, Order, Subtopology, TableJoin, TopicId};
 
 impl Graph {
@@ -27,7 +29,7 @@ impl Graph {
             let (joins, tables) = (Vec::from_iter(self.foreign_joins(part).cloned()), self.foreign_tables(part));
             let needed = self.needed_by(tables.clone());
             let feeders = Vec::from_iter(part.sources.iter().map(|(topic, _)| *topic).filter(|topic| needed.contains(topic)));
-            let mut path = BTreeSet::from_iter(tables.iter().flat_map(|table| self.origins_of(*table)));
+            let mut path = BTreeSet::by_insert(tables.iter().flat_map(|table| self.origins_of(*table)));
             path.retain(|topic| self.follows_foreign_key(*topic));
             let is_free = |stream: &TopicId| !needed.contains(stream) && tables.iter().all(|table| self.are_independent(*stream, *table));
             let can_wait = joins.iter().flat_map(|join| &join.streams).all(is_free) && !path.iter().any(|topic| self.blocks_itself(*topic));

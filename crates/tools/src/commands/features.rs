@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::admin::{Admin, FeatureUpdate, FeatureUpgradeType};
 use milena_config::releases::{self, NotKnown};
 use milena_protocol::ErrorCode;
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use crate::arguments::Output;
@@ -119,7 +120,7 @@ pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &
             (Verb::Downgrade, downgrade(lossy), targets.levels(Verb::Downgrade, context)?, targets.dry_run)
         }
         Command::Disable { feature, lossy, dry_run } => {
-            (Verb::Disable, downgrade(lossy), feature.into_iter().map(|name| (name, 0)).collect(), dry_run)
+            (Verb::Disable, downgrade(lossy), feature.into_iter().map(|name| (name, 0)).collect_by_insert(), dry_run)
         }
     };
     let admin = connection.admin(context).await?;

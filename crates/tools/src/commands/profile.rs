@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
+use milena_support::ByInsert;
 use serde_json::json;
 
 use crate::arguments::{Output, join};
@@ -197,7 +198,7 @@ impl Changes {
         let file = self.from_file.as_deref().map(|path| files::properties(context, path)).transpose()?.unwrap_or_default();
         // Not left to the parser, which would print a value that may be a secret.
         let pairs = self.set.iter().map(|text| crate::arguments::pair(text).or_else(|_| usage("--set expects NAME=VALUE")));
-        let mut given = pairs.collect::<Result<Options>>()?;
+        let mut given = pairs.collect::<Result<Vec<_>>>().map(Options::by_insert)?;
         if let Some(name) = given.keys().find(|name| scope::is_of_application(name)) {
             return usage(format!("a profile applies to every command, so it cannot have {name}; give that option with -X"));
         }

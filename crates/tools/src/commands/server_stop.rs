@@ -6,6 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use milena_config::sources::parse_file;
+use milena_support::CollectByInsert;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::install_links::this_binary;
@@ -37,7 +38,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     let binary = this_binary()?;
     let processes = fs::read_dir("/proc").map_err(|error| Failure::Setup(format!("cannot list processes: {error}")))?;
     let mut servers: Vec<Server> = processes.flatten().filter_map(|entry| Server::at(entry.path(), &binary, context.builtin)).collect();
-    let roles = |text: &str| text.split(',').map(|role| role.trim().to_owned()).collect::<std::collections::BTreeSet<_>>();
+    let roles = |text: &str| text.split(',').map(|role| role.trim().to_owned()).collect_by_insert::<std::collections::BTreeSet<_>>();
     servers.retain(|server| {
         arguments.node_id.is_none_or(|id| server.option("node.id").or_else(|| server.option("broker.id")) == Some(id.to_string()))
             && arguments

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 
 use milena_admin::deleted;
 use milena_admin::partitions::all_partitions;
+use milena_support::CollectByInsert;
 
 use super::delete_records;
 use crate::connect::Connection;
@@ -37,7 +38,8 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return rejected(format!("topic {} has no partition {absent}", arguments.name));
     }
     partitions.retain(|it| arguments.partitions.is_empty() || arguments.partitions.contains(&it.partition()));
-    delete_records::delete(&admin, &partitions.into_iter().map(|partition| (partition, arguments.offset)).collect(), context).await?;
+    delete_records::delete(&admin, &partitions.into_iter().map(|partition| (partition, arguments.offset)).collect_by_insert(), context)
+        .await?;
     // Kafka holds nothing, and does not know the request.
     if std::io::stderr().is_terminal() && deleted::list(&admin).await.is_ok_and(|held| held.period_ms > 0) {
         context.note(format!("While the cluster holds the deleted records, 'milena topics recover {}' finds them.", arguments.name));

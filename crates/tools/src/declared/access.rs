@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use milena_client::admin::{Acl, AclOperation, AclPermissionType, AclResource, AclResourceType};
 use milena_config::acl::{AclSupport, GROUP_PREFIX};
+use milena_support::CollectByInsert;
 
 use super::document::{Entry, Fault, Node};
 use milena_operations::acl_rules::{self, Role};
@@ -279,7 +280,7 @@ fn hosts(entry: &Entry) -> Result<Vec<String>, Fault> {
 
 fn mechanisms(entry: &Entry) -> Result<BTreeSet<String>, Fault> {
     let mechanism = |text: &str| MECHANISMS.into_iter().find(|name| name.eq_ignore_ascii_case(text.trim())).map(str::to_owned);
-    Ok(each(entry, mechanism, "SCRAM-SHA-256 or SCRAM-SHA-512")?.into_iter().collect())
+    Ok(each(entry, mechanism, "SCRAM-SHA-256 or SCRAM-SHA-512")?.into_iter().collect_by_insert())
 }
 
 /// `topic = NAMES` or `topic.prefix = NAMES`.

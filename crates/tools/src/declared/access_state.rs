@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_client::ErrorCode;
 use milena_client::admin::{Acl, AclFilter, Admin, QuotaEntity, QuotaMatch, ScramCredential};
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::access::{ALL_USERS, USER_PREFIX};
 use crate::failure::Result;
@@ -46,5 +46,5 @@ pub(super) fn user_of(principal: &str) -> &str {
 }
 
 pub(super) fn quota_entity(principal: &str) -> QuotaEntity {
-    QuotaEntity::from([(USER_ENTITY.to_owned(), (principal != ALL_USERS).then(|| user_of(principal).to_owned()))])
+    QuotaEntity::by_insert([(USER_ENTITY.to_owned(), (principal != ALL_USERS).then(|| user_of(principal).to_owned()))])
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use milena_admin::connectors::{HIDDEN, hide_secrets};
 use milena_http::client::Method;
 use milena_operations::changes::connectors::{Config, Slot, restore_secrets};
+use milena_support::{ByInsert, CollectByInsert};
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -187,7 +188,7 @@ fn list(worker: &Worker) -> Result<BTreeMap<String, Existing>> {
         options: texts(&parts["info"]["config"]).unwrap_or_default(),
         state: parts["target"].as_str().or(parts["status"]["connector"]["state"].as_str()).and_then(State::parse),
     };
-    Ok(expanded.iter().map(|(name, parts)| (name.clone(), existing(parts))).collect())
+    Ok(expanded.iter().map(|(name, parts)| (name.clone(), existing(parts))).collect_by_insert())
 }
 
 /// What the worker objects to. It also contacts the connector's database.
@@ -207,7 +208,7 @@ fn validate(worker: &Worker, options: &Config) -> Result<Vec<String>> {
 fn differences(worker: &Worker, old: &Config, new: &Config) -> impl Iterator<Item = String> {
     let (before, after) = (shown(worker, old), shown(worker, new));
     let changed = old.keys().chain(new.keys()).filter(|option| old.get(*option) != new.get(*option));
-    BTreeSet::from_iter(changed.cloned()).into_iter().map(move |option| {
+    BTreeSet::by_insert(changed.cloned()).into_iter().map(move |option| {
         let text = |options: &Config| printable(options.get(&option).map_or("(unset)", String::as_str));
         format!("{}: {} -> {}", printable(&option), text(&before), text(&after))
     })

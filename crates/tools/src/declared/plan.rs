@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_client::admin::{Admin, ConfigChange, ConfigEntry, ConfigResource, ConfigSource, NewTopic, TopicDescription};
 use milena_config::topic_config::collision_key;
 use milena_protocol::ErrorCode;
+use milena_support::ByInsert;
 
 use super::{DeclaredTopic, Purpose, normalized};
 use crate::arguments::join;
@@ -99,7 +100,7 @@ impl<'a> Plan<'a> {
         for name in existing.iter().map(|topic| &topic.name).chain(self.missing.iter().map(|topic| &topic.name)) {
             taken.entry(collision_key(name)).or_default().push(name);
         }
-        let names = BTreeSet::from_iter(names);
+        let names = BTreeSet::by_insert(names);
         for topic in self.missing.iter().filter(|topic| names.contains(&&&topic.name)) {
             let factor = topic.replication_factor.and_then(|factor| usize::try_from(factor).ok());
             if let Some((factor, brokers)) = factor.zip(brokers).filter(|(factor, brokers)| factor > brokers) {

@@ -174,11 +174,11 @@ pub async fn verify(source: &Side, copy: &Side, link: &LinkStatus, depth: Depth,
     }
     let mut comparison = Comparison { source, copy, link, depth, progress, report: Report::default() };
     let (names, partitions) = comparison.topics().await?;
-    let options = comparison.topic_options(&partitions.iter().map(|it| it.topic().to_owned()).collect()).await;
+    let options = comparison.topic_options(&partitions.iter().map(|it| it.topic().to_owned()).collect_by_insert()).await;
     let mut ranges = comparison.ranges(&partitions).await;
     if depth == Depth::Sample {
         let step = ranges.len().div_ceil(SAMPLE_PARTITIONS).max(1);
-        ranges = ranges.into_iter().step_by(step).collect();
+        ranges = ranges.into_iter().step_by(step).collect_by_insert();
     }
     comparison.records(&ranges, &settings::compacted(&options)).await;
     if depth != Depth::Sample {
@@ -232,5 +232,5 @@ async fn partition_counts(side: &Side, names: &BTreeSet<String>) -> milena_clien
         return Ok(BTreeMap::new());
     }
     let described = side.admin.describe_topics(&Vec::from_iter(names.iter().cloned())).await?;
-    Ok(described.into_iter().map(|(name, described)| (name, count(described))).collect())
+    Ok(described.into_iter().map(|(name, described)| (name, count(described))).collect_by_insert())
 }

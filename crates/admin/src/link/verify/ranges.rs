@@ -26,7 +26,7 @@ pub(super) async fn offsets(side: &Side, partitions: &[TopicPartition], spec: Of
         Ok(Some(Err(error))) | Err(error) => Err(error.to_string()),
         Ok(Some(Ok(None)) | None) => Err("its leader reports no offset".to_owned()),
     };
-    partitions.iter().map(|partition| (partition.clone(), offset(partition))).collect()
+    partitions.iter().map(|partition| (partition.clone(), offset(partition))).collect_by_insert()
 }
 
 async fn bounds(side: &Side, partitions: &[TopicPartition]) -> BTreeMap<TopicPartition, Result<Range<i64>, String>> {

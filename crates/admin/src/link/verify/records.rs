@@ -55,7 +55,7 @@ impl Comparison<'_> {
             self.add_outcome(Subject::Transactions, &partition, outcome);
         }
         for chunk in Vec::from_iter(keyed).chunks(COMPACTED_AT_ONCE) {
-            self.keyed_records(&chunk.iter().cloned().collect()).await;
+            self.keyed_records(&chunk.iter().cloned().collect_by_insert()).await;
         }
     }
 
@@ -139,13 +139,13 @@ async fn stable_ends(side: &Side, ranges: &Ranges) -> Offsets {
         async { Consumer::new(side.consumer.clone().isolation_level(IsolationLevel::ReadCommitted))?.end_offsets(&partitions).await };
     let ends = read.await.map_err(|error| error.to_string());
     let end = |partition| ends.as_ref().map_err(Clone::clone)?.get(partition).copied().ok_or_else(|| "its end is unknown".to_owned());
-    partitions.iter().map(|partition| (partition.clone(), end(partition))).collect()
+    partitions.iter().map(|partition| (partition.clone(), end(partition))).collect_by_insert()
 }
 
 /// The keys of the committed records that follow `ranges`.
 async fn later_keys(side: &Side, ranges: &Ranges) -> Scanned {
     let ends = stable_ends(side, ranges).await;
-    let later = ranges.iter().map(|(it, range)| (it.clone(), range.end..ends[it].clone().unwrap_or(0).max(range.end))).collect();
+    let later = ranges.iter().map(|(it, range)| (it.clone(), range.end..ends[it].clone().unwrap_or(0).max(range.end))).collect_by_insert();
     let scan = Scan { ranges: &later, isolation: IsolationLevel::ReadCommitted, reduction: Reduction::Keys, progress: &|_| {} };
     let mut scanned = scan.run(&side.consumer).await;
     scanned.extend(ends.into_iter().filter_map(|(partition, end)| Some((partition, Err(end.err()?)))));

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use milena_client::{Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetReset, SeekTo, TimestampType, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::ranges::Ranges;
@@ -61,8 +62,9 @@ pub(super) fn slice_width(range: &Range<i64>) -> i64 {
 
 impl Scan<'_> {
     pub(super) async fn run(&self, config: &ConsumerConfig) -> Scanned {
-        let mut scanned: Scanned = self.ranges.keys().map(|partition| (partition.clone(), Ok(Digests::default()))).collect();
-        let mut unread = self.ranges.iter().filter(|(_, range)| !range.is_empty()).map(|(partition, _)| partition.clone()).collect();
+        let mut scanned: Scanned = self.ranges.keys().map(|partition| (partition.clone(), Ok(Digests::default()))).collect_by_insert();
+        let mut unread =
+            self.ranges.iter().filter(|(_, range)| !range.is_empty()).map(|(partition, _)| partition.clone()).collect_by_insert();
         if let Err(error) = self.read(config, &mut unread, &mut scanned).await {
             scanned.extend(unread.into_iter().map(|partition| (partition, Err(error.clone()))));
         }

@@ -8,7 +8,7 @@ use milena_client::admin::{
 };
 use milena_client::{ErrorCode, ErrorKind};
 use milena_config::transfer::{Copier, Platform};
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::{Comparison, Subject, Verdict};
 use crate::link::whole_names;
@@ -50,7 +50,7 @@ impl Comparison<'_> {
     async fn options_of(&self, kind: ConfigResourceType, names: &BTreeSet<String>) -> Options {
         let resources: Vec<ConfigResource> = names.iter().map(|name| ConfigResource::new(kind, name)).collect();
         let (theirs, ours) = tokio::join!(describe(&self.source.admin, &resources), describe(&self.copy.admin, &resources));
-        names.iter().cloned().zip(theirs.into_iter().zip(ours)).collect()
+        names.iter().cloned().zip(theirs.into_iter().zip(ours)).collect_by_insert()
     }
 
     pub(super) fn compare_options(&mut self, options: &Options) {
@@ -68,7 +68,7 @@ impl Comparison<'_> {
         };
         let selected = listed.map_err(|error| error.to_string()).and_then(|names| {
             let selection = whole_names(&self.link.selection.groups)?;
-            Ok(names.into_iter().filter(|name| selection.is_match(name)).collect())
+            Ok(names.into_iter().filter(|name| selection.is_match(name)).collect_by_insert())
         });
         match selected {
             Ok(names) => {
@@ -176,7 +176,7 @@ fn option_differences(source: Platform, theirs: &[ConfigEntry], ours: &[ConfigEn
 
 /// Brokers write numbers and lists in different ways.
 fn is_same_value(left: &str, right: &str) -> bool {
-    let elements = |text: &str| BTreeSet::from_iter(text.split(',').map(|element| element.trim().to_lowercase()));
+    let elements = |text: &str| BTreeSet::by_insert(text.split(',').map(|element| element.trim().to_lowercase()));
     let is_fraction = left.contains('.') || right.contains('.');
     let number = |text: &str| text.trim().parse::<f64>().ok().map(f64::to_bits);
     elements(left) == elements(right) || (is_fraction && number(left).is_some() && number(left) == number(right))
@@ -186,7 +186,7 @@ fn is_same_value(left: &str, right: &str) -> bool {
 async fn all_acls(admin: &Admin) -> milena_client::Result<Option<BTreeSet<Acl>>> {
     match admin.describe_acls(&AclFilter::any()).await {
         Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
-        acls => Ok(Some(acls?.into_iter().collect())),
+        acls => Ok(Some(acls?.into_iter().collect_by_insert())),
     }
 }
 

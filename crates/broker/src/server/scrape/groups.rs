@@ -12,6 +12,7 @@ use milena_engine::types::{Offset, Timestamp, TopicId};
 use milena_node::observability::metrics::series::label;
 use milena_reports::lag::{Backlog, Progress};
 use milena_requests::api::context::Broker;
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::lags::{Lags, Place};
 use super::{Limits, Numbers};
@@ -68,7 +69,8 @@ impl Groups {
             groups.note(&image, &id, &group, limits);
         }
         // A group keeps its baselines while it is empty, so that a consumer's restart neither hides nor adds lag.
-        groups.baselines = groups.members.iter().filter_map(|(group, _)| Some((Arc::clone(group), previous.get(group)?.clone()))).collect();
+        groups.baselines =
+            groups.members.iter().filter_map(|(group, _)| Some((Arc::clone(group), previous.get(group)?.clone()))).collect_by_insert();
         for offsets in groups.baselines.values_mut() {
             offsets.retain(|(topic, _), _| image.topic_by_id(*topic).is_some());
         }
@@ -139,7 +141,7 @@ impl Groups {
         self.members.push((Arc::clone(&label), group.members as f64));
         self.awaited.push((Arc::clone(&label), group.awaited as f64));
         self.epoch.push((Arc::clone(&label), f64::from(group.epoch)));
-        for name in BTreeSet::from_iter(group.committed.keys().chain(&group.subscribed)) {
+        for name in BTreeSet::by_insert(group.committed.keys().chain(&group.subscribed)) {
             // A topic that has been deleted has no lag.
             let Some(topic) = image.topic(name.as_str()) else { continue };
             // An offset may be of an earlier topic with this name.
@@ -157,7 +159,7 @@ impl Groups {
     }
 
     fn note_topic(&mut self, group: &Arc<str>, watched: &Watched, topic: &Topic, committed: &[&Committed]) {
-        let offsets = BTreeMap::from_iter(committed.iter().map(|one| (one.partition, one.offset)));
+        let offsets = BTreeMap::by_insert(committed.iter().map(|one| (one.partition, one.offset)));
         let places =
             Vec::from_iter(topic.partitions.keys().map(|index| ((topic.id, *index), offsets.get(index).copied().unwrap_or(NO_COMMIT))));
         let labels: Arc<str> = format!("{group},{}", label("topic", &topic.name)).into();

@@ -21,6 +21,7 @@ use milena_reports::lag::{Aborted, Backlog, Search};
 use milena_storage::replica::Replicas;
 use milena_storage::replica::partition::Partition;
 use milena_storage::replica::partition::read::Ask;
+use milena_support::CollectByInsert;
 
 /// How long a scrape waits for disks, the object store and other brokers.
 const TIME_LIMIT: Duration = Duration::from_millis(800);
@@ -93,7 +94,7 @@ impl Measurement<'_> {
     async fn local(&self, places: &[Place], is_current: impl Fn(&Partition) -> bool) -> Lags {
         let hosted = Arc::clone(&self.replicas.partitions.hosted());
         let find = |(topic, index): PartitionKey| hosted.by_id(topic)?.partition(index).filter(|partition| is_current(partition));
-        let logs = partitions(places).into_iter().filter_map(|key| Some((key, local_log(find(key)?)?))).collect();
+        let logs = partitions(places).into_iter().filter_map(|key| Some((key, local_log(find(key)?)?))).collect_by_insert();
         let mut lags = self.begin(places, logs);
         let searches = lags.undecided(self.previous.round).into_iter();
         let reads: Vec<_> = searches.filter_map(|(key, search)| Some(search_locally(self.replicas, find(key)?, search))).collect();
@@ -127,7 +128,7 @@ impl Measurement<'_> {
             };
             Some((place, (epoch, search)))
         };
-        Lags { searches: places.iter().copied().filter_map(search).collect(), logs, round: 0 }
+        Lags { searches: places.iter().copied().filter_map(search).collect_by_insert(), logs, round: 0 }
     }
 
     async fn in_time(&self, work: impl Future) {

@@ -38,7 +38,7 @@ use milena_os::thread::Worker;
 use milena_os::usage::Usage;
 use milena_requests::api::context::Broker;
 use milena_storage::replica::Replicas;
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 
 use self::groups::{Baselines, Groups};
 use self::lags::Lags;
@@ -107,7 +107,7 @@ impl Scraper {
         let baselines = self.baselines.load_full();
         let listed = self.worker.run(move || {
             let groups = Groups::collect(&listing, &limits, &baselines);
-            let places = groups.places().chain(shares::places(&listing, &limits)).collect();
+            let places = groups.places().chain(shares::places(&listing, &limits)).collect_by_insert();
             (groups, places)
         });
         let (groups, places) = listed.await.ok()?;
@@ -178,7 +178,7 @@ struct Directory {
 
 impl Directories {
     fn new(replicas: &Replicas) -> Self {
-        Self(replicas.log_directories.paths().map(|path| (path.to_owned(), Directory::default())).collect())
+        Self(replicas.log_directories.paths().map(|path| (path.to_owned(), Directory::default())).collect_by_insert())
     }
 
     fn note(&mut self, folder: &Path, bytes: u64, failed: bool) {

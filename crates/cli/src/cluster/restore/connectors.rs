@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_admin::storage::restore::CLOCK_MARGIN_MS;
 use milena_admin::storage::verify::Verification;
 use milena_client::{ConsumerRecord, ProducerRecord};
+use milena_support::CollectByInsert;
 
 use super::state_topics::{Purpose, StateTopics, json};
 use crate::cluster::{count, store};
@@ -99,5 +100,5 @@ async fn recovery_points(topics: &StateTopics, verification: &Verification) -> a
         true => verification.recovery_point(),
         false => targets.iter().map(|topic| verification.recovery_point_of(topic)).min().flatten(),
     };
-    Ok(written.iter().map(|(connector, targets)| (connector.clone(), point(targets))).collect())
+    Ok(written.iter().map(|(connector, targets)| (connector.clone(), point(targets))).collect_by_insert())
 }

@@ -9,6 +9,7 @@ use milena_client::admin::{Admin, GroupListing};
 use milena_client::{CommittedOffset, TopicPartition};
 use milena_os::clock::Clock;
 use milena_protocol::ErrorCode;
+use milena_support::CollectByInsert;
 
 use super::positions::History;
 use crate::cluster::count;
@@ -42,7 +43,8 @@ pub(super) async fn offsets(admin: &Admin, group: &GroupListing) -> anyhow::Resu
 
 /// The unchecked items for the offsets in `earlier_topics`. New records may have filled the gap between the restored end and the offset.
 pub(super) fn in_earlier_topics(group: &str, offsets: &Offsets, earlier_topics: &BTreeSet<String>) -> Vec<String> {
-    let topics: BTreeSet<&str> = offsets.keys().map(TopicPartition::topic).filter(|topic| earlier_topics.contains(*topic)).collect();
+    let topics: BTreeSet<&str> =
+        offsets.keys().map(TopicPartition::topic).filter(|topic| earlier_topics.contains(*topic)).collect_by_insert();
     let remedy = "reset those that are beyond the END that the earlier restore printed, or the group skips new records";
     topics
         .into_iter()
@@ -63,7 +65,7 @@ pub(super) fn earlier(group: &GroupListing, offsets: &Offsets, histories: &BTree
         // A share group has also finished single records after its start offset.
         (position.offset < present.offset || (history.is_some() && is_share(group))).then(|| (key.clone(), position))
     };
-    offsets.iter().filter_map(earlier).collect()
+    offsets.iter().filter_map(earlier).collect_by_insert()
 }
 
 /// Replaces some of the group's `offsets` with `lowered`.
@@ -72,7 +74,7 @@ pub(super) async fn move_back(admin: &Admin, group: &GroupListing, offsets: &Off
     let deadline = clock.monotonic() + SESSION_LIMIT;
     for attempt in 0.. {
         let altered = if is_share(group) {
-            admin.try_alter_share_group_offsets(id, &lowered.iter().map(|(key, it)| (key.clone(), it.offset)).collect()).await
+            admin.try_alter_share_group_offsets(id, &lowered.iter().map(|(key, it)| (key.clone(), it.offset)).collect_by_insert()).await
         } else {
             admin.try_commit_group_offsets(id, lowered).await
         };

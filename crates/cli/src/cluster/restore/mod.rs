@@ -17,6 +17,7 @@ use milena_admin::storage::restore::{self, Preview, Restored};
 use milena_admin::storage::{BackupReport, RestoreOptions};
 use milena_client::admin::Admin;
 use milena_client::{ClientConfig, TopicPartition};
+use milena_support::CollectByInsert;
 
 use self::state_topics::StateTopics;
 use super::tier::print_partitions;
@@ -72,7 +73,7 @@ pub(super) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         println!("Nothing was changed. Add --execute to restore, or --rehearse to restore without taking the store over.");
         return concluded;
     }
-    let earlier_topics = earlier_topics(&preview.verification.backup).filter(|_| arguments.topic.is_none()).collect();
+    let earlier_topics = earlier_topics(&preview.verification.backup).filter(|_| arguments.topic.is_none()).collect_by_insert();
     let executed = restore::execute(&brokers, preview, arguments.allow_incomplete).await;
     let mut restored = executed.inspect_err(|_| store::print_findings(&findings)).map_err(anyhow::Error::msg)?;
     print_partitions(restored.partitions.values().filter(|partition| !partition.topic.starts_with("__")).collect());
@@ -136,7 +137,7 @@ async fn reconcile(
     earlier_topics: &BTreeSet<String>,
 ) -> anyhow::Result<()> {
     let served = restored.partitions.values().filter(|partition| !partition.is_restoring);
-    let ranges = served.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it.log_start..it.log_end)).collect();
+    let ranges = served.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it.log_start..it.log_end)).collect_by_insert();
     let mut topics = StateTopics::find(client, restored).await.context("cannot read the restored compacted topics")?;
     let mut histories = positions::Histories::new();
     if let Some(oldest) = positions::oldest(&restored.verification) {

@@ -16,6 +16,7 @@ use milena_protocol::records::share_group_state::share_snapshot_value::ShareSnap
 use milena_protocol::records::share_group_state::share_update_key::ShareUpdateKey;
 use milena_protocol::records::share_group_state::share_update_value::ShareUpdateValue;
 use milena_protocol::{Cursor, Uuid};
+use milena_support::CollectByInsert;
 
 use super::state_topics::StateTopics;
 
@@ -68,7 +69,8 @@ pub(super) fn oldest(verification: &Verification) -> Option<Oldest> {
 }
 
 pub(super) async fn read(topics: &StateTopics, restored: &Restored, point_ms: i64) -> anyhow::Result<Histories> {
-    let names: BTreeMap<Uuid, &str> = restored.verification.backup.topics.iter().map(|it| (Uuid(it.id), it.name.as_str())).collect();
+    let names: BTreeMap<Uuid, &str> =
+        restored.verification.backup.topics.iter().map(|it| (Uuid(it.id), it.name.as_str())).collect_by_insert();
     let mut histories = Histories::new();
     for topic in HISTORIES {
         // A partition whose last upload preceded the recovery point has nothing to undo.

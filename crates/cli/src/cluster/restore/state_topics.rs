@@ -12,6 +12,7 @@ use milena_client::{
     TopicPartition,
 };
 use milena_os::clock::Clock;
+use milena_support::CollectByInsert;
 use serde_json::Value;
 
 const POLL: Duration = Duration::from_millis(200);
@@ -59,14 +60,14 @@ fn purpose_of(key: &[u8], value: Option<&[u8]>) -> Option<Purpose> {
 impl StateTopics {
     pub(super) async fn find(client: ClientConfig, restored: &Restored) -> anyhow::Result<Self> {
         let compacted = restored.partitions.values().filter(|it| it.is_backed_up && !it.is_restoring);
-        let ends = compacted.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it.log_end)).collect();
+        let ends = compacted.map(|it| (TopicPartition::new(it.topic.as_str(), it.partition), it.log_end)).collect_by_insert();
         let mut topics = Self { client: client.connection_only(), ends, purposes: BTreeMap::new(), producer: None };
         let filled = topics
             .ends
             .iter()
             .filter(|(it, end)| **end > 0 && !it.topic().starts_with("__"))
             .map(|(partition, _)| (partition.topic(), partition.clone()));
-        let samples: BTreeMap<&str, TopicPartition> = filled.collect();
+        let samples: BTreeMap<&str, TopicPartition> = filled.collect_by_insert();
         let mut purposes = BTreeMap::new();
         let classify = |record: ConsumerRecord| {
             purposes

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use milena_connect::copy::{OutdatedTable, Outlook, Problem, Side, State, Status, Trouble};
+use milena_support::CollectByInsert;
 
 /// A line whose numbers alone have changed waits this long, and one whose time alone has changed for `IDLE_REPEAT`.
 const REPEAT: Duration = Duration::from_secs(10);
@@ -38,7 +39,7 @@ impl Reporter {
             let due_at = self.problems.get(&line).copied().unwrap_or(Some(now + SETTLING_TIME));
             (line, due_at)
         };
-        self.problems = status.problems.iter().map(describe).map(due_at).collect();
+        self.problems = status.problems.iter().map(describe).map(due_at).collect_by_insert();
         let due = self.problems.iter_mut().filter_map(|(line, due_at)| due_at.take_if(|at| now >= *at).map(|_| line.clone()));
         let mut lines = Vec::from_iter(due);
         let is_quiet = match &status.state {

@@ -7,6 +7,7 @@ use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
 use milena_protocol::records::consumer_protocol::consumer_protocol_assignment::{self, ConsumerProtocolAssignment};
 use milena_protocol::records::consumer_protocol::consumer_protocol_subscription::{self, ConsumerProtocolSubscription};
 use milena_protocol::{Cursor, DecodeError, Encoder};
+use milena_support::CollectByInsert;
 
 use super::sticky;
 use crate::topic_partition::by_topic;
@@ -59,7 +60,7 @@ impl Assignor {
             Self::Sticky => sticky::assign(&members, counts),
             Self::CooperativeSticky => sticky::withhold_moving(&members, sticky::assign(&members, counts)),
         };
-        members.into_iter().map(|member| member.id).zip(assigned).collect()
+        members.into_iter().map(|member| member.id).zip(assigned).collect_by_insert()
     }
 
     /// `owned` is what the member is still reading; `previous` is its last assignment, even if it has given that up.
@@ -92,7 +93,7 @@ impl Assignor {
         Ok(Member {
             id: member.member_id.clone(),
             instance_id: member.group_instance_id.clone(),
-            topics: subscription.topics.into_iter().collect(),
+            topics: subscription.topics.into_iter().collect_by_insert(),
             claim,
         })
     }
@@ -216,7 +217,7 @@ fn flattened(topics: impl IntoIterator<Item = (String, Vec<i32>)>) -> BTreeSet<T
         let first = TopicPartition::new(topic, 0);
         partitions.into_iter().map(move |partition| TopicPartition { partition, ..first.clone() })
     };
-    topics.into_iter().flat_map(expand).collect()
+    topics.into_iter().flat_map(expand).collect_by_insert()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use milena_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupR
 use milena_protocol::messages::join_group_response::JoinGroupResponse;
 use milena_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use milena_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use milena_support::CollectByInsert;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -53,7 +54,7 @@ impl Classic {
             let rebalancing = Notify::new();
             let consume = async {
                 let owned = group.owned();
-                let revoked: BTreeSet<_> = owned.difference(&generation.assignment).cloned().collect();
+                let revoked: BTreeSet<_> = owned.difference(&generation.assignment).cloned().collect_by_insert();
                 // Revoked partitions get their new owners in a second rebalance, which this member starts by rejoining.
                 let rejoin = generation.is_cooperative && !revoked.is_empty();
                 group.revoke(revoked).await;
@@ -216,7 +217,7 @@ async fn lead(
     let assignor =
         assignor.ok_or_else(|| Error::new(ErrorKind::Protocol, format!("the coordinator chose the unknown assignor `{chosen}`")))?;
     let members = joined.members.iter().map(|member| assignor.decode_member(member)).collect::<Result<Vec<Member>>>()?;
-    let topics: BTreeSet<String> = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
+    let topics: BTreeSet<String> = members.iter().flat_map(|member| member.topics.iter().cloned()).collect_by_insert();
     let topics: Vec<String> = topics.into_iter().collect();
     let counts = partition_counts(&topics, &*group.metadata(subscription, &topics).await?);
     let plain = |(member_id, partitions)| (member_id, MemberAssignment { partitions, user_data: None });
@@ -224,7 +225,7 @@ async fn lead(
         // A static leader that returns to a stable group only needs to know what to watch (KIP-814).
         _ if joined.skip_assignment => BTreeMap::new(),
         Some(own) => own.assign(&joined.members.iter().map(custom::decode_member).collect::<Result<Vec<_>>>()?, &counts),
-        None => assignor.assign(members, &counts).into_iter().map(plain).collect(),
+        None => assignor.assign(members, &counts).into_iter().map(plain).collect_by_insert(),
     };
     let encode = |(member_id, MemberAssignment { partitions, user_data })| {
         let assignment = assignor::encode_assignment(&partitions, user_data.map(Into::into))?;
@@ -265,5 +266,5 @@ fn matching(group: &Group, subscription: &Subscription, metadata: &Metadata) -> 
 
 fn partition_counts(topics: &[String], metadata: &Metadata) -> PartitionCounts {
     let count = |topic| metadata.topic(topic).map_or(0, |topic| topic.partitions.len().try_into().unwrap_or(i32::MAX));
-    topics.iter().map(|topic| (topic.clone(), count(topic))).collect()
+    topics.iter().map(|topic| (topic.clone(), count(topic))).collect_by_insert()
 }

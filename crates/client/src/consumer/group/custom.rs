@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use milena_protocol::messages::join_group_response::JoinGroupResponseMember;
+use milena_support::CollectByInsert;
 
 use super::assignor::{self, Member};
 use crate::{Assignor, Result, TopicPartition};
@@ -50,7 +51,7 @@ pub struct MemberAssignment {
 
 impl MemberAssignment {
     pub fn new(partitions: impl IntoIterator<Item = TopicPartition>, user_data: Vec<u8>) -> Self {
-        Self { partitions: partitions.into_iter().collect(), user_data: Some(user_data) }
+        Self { partitions: partitions.into_iter().collect_by_insert(), user_data: Some(user_data) }
     }
 }
 

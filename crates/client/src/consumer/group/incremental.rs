@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use milena_protocol::{ErrorCode, Uuid};
+use milena_support::CollectByInsert;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -106,7 +107,8 @@ impl Incremental {
             group.set_member(&self.member_id, self.epoch);
             if let Some(assignment) = response.assignment {
                 let topics = assignment.topic_partitions.iter();
-                let new: Partitions = topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect();
+                let new: Partitions =
+                    topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index))).collect_by_insert();
                 target.send_if_modified(|current| std::mem::replace(current, new) != *current || joined);
             }
             let interval = Duration::from_millis(response.heartbeat_interval_ms.max(10).unsigned_abs().into());
@@ -186,12 +188,12 @@ async fn reconcile(group: &Group, mut target: watch::Receiver<Partitions>, appli
             names.extend(metadata.topics.iter().map(|(name, topic)| (topic.id, name.clone())));
         }
         let (current, known): (Partitions, Partitions) =
-            (applied.borrow().clone(), wanted.iter().filter(|(id, _)| names.contains_key(id)).copied().collect());
+            (applied.borrow().clone(), wanted.iter().filter(|(id, _)| names.contains_key(id)).copied().collect_by_insert());
         let named = |(id, partition): &(Uuid, i32)| TopicPartition { topic: names[id].clone(), partition: *partition };
         retry_at = (known.len() < wanted.len()).then(|| backoff.next_attempt());
         if changed || known != current {
-            group.revoke(current.difference(&known).map(named).collect()).await;
-            let added: BTreeSet<_> = known.difference(&current).map(named).collect();
+            group.revoke(current.difference(&known).map(named).collect_by_insert()).await;
+            let added: BTreeSet<_> = known.difference(&current).map(named).collect_by_insert();
             group.assign(added.into_iter().collect()).await;
             applied.send_replace(known);
         }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use milena_protocol::ErrorCode;
+use milena_support::CollectByInsert;
 use regex::Regex;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -197,7 +198,7 @@ impl Group {
     async fn metadata(&self, subscription: &Subscription, other: &[String]) -> Result<Arc<Metadata>> {
         let topics = match subscription {
             Subscription::Topics(topics) => {
-                Topics::Named(topics.iter().chain(other).cloned().collect::<BTreeSet<_>>().into_iter().collect())
+                Topics::Named(topics.iter().chain(other).cloned().collect_by_insert::<BTreeSet<_>>().into_iter().collect())
             }
             Subscription::Pattern(..) => Topics::All,
         };
@@ -257,7 +258,7 @@ impl Group {
     }
 
     fn owned(&self) -> BTreeSet<TopicPartition> {
-        lock(&self.shared.state).partitions.keys().cloned().collect()
+        lock(&self.shared.state).partitions.keys().cloned().collect_by_insert()
     }
 
     fn set_member(&self, id: &str, generation: i32) {

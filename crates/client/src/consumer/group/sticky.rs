@@ -5,6 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
+
 use super::assignor::{Member, PartitionCounts, partitions_of};
 use crate::TopicPartition;
 
@@ -19,7 +21,7 @@ struct Assignment<'a> {
 /// The partitions of each member, in the order of `members`.
 pub(super) fn assign(members: &[Member], counts: &PartitionCounts) -> Vec<BTreeSet<TopicPartition>> {
     let subscribers_of = |topic: &String| (0..members.len()).filter(|index| members[*index].topics.contains(topic)).collect();
-    let subscribers = counts.keys().map(|topic| (topic.as_str(), subscribers_of(topic))).collect();
+    let subscribers = counts.keys().map(|topic| (topic.as_str(), subscribers_of(topic))).collect_by_insert();
     let mut assignment = Assignment { subscribers, held: vec![BTreeMap::new(); members.len()], loads: vec![0; members.len()] };
     let owners = owners(members);
     let mut unowned = Vec::new();
@@ -39,7 +41,7 @@ pub(super) fn assign(members: &[Member], counts: &PartitionCounts) -> Vec<BTreeS
         }
     }
     while assignment.move_one() {}
-    assignment.held.into_iter().map(|topics| topics.into_values().flatten().collect()).collect()
+    assignment.held.into_iter().map(|topics| topics.into_values().flatten().collect_by_insert()).collect()
 }
 
 /// Leaves out the partitions that another member is still reading. They are assigned in the next rebalance, after it has revoked them.
@@ -64,7 +66,7 @@ fn owners(members: &[Member]) -> BTreeMap<&TopicPartition, Option<usize>> {
             }
         }
     }
-    claims.into_iter().map(|(partition, (_, owner))| (partition, owner)).collect()
+    claims.into_iter().map(|(partition, (_, owner))| (partition, owner)).collect_by_insert()
 }
 
 impl<'a> Assignment<'a> {

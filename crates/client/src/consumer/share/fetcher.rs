@@ -7,6 +7,7 @@ use std::time::Duration;
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_acknowledge_response::ShareAcknowledgeResponse;
 use milena_protocol::messages::share_fetch_response::ShareFetchResponse;
+use milena_support::CollectByInsert;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -126,11 +127,15 @@ impl Fetcher {
     /// Finds the names of the assigned topic IDs.
     fn resolve_assignment(&mut self, state: &mut State, metadata: &Metadata) {
         let topics = self.topics.borrow();
-        let names: BTreeMap<_, _> =
-            topics.iter().filter_map(|name| metadata.topics.get_key_value(name.as_str())).map(|(name, topic)| (topic.id, name)).collect();
+        let names: BTreeMap<_, _> = topics
+            .iter()
+            .filter_map(|name| metadata.topics.get_key_value(name.as_str()))
+            .map(|(name, topic)| (topic.id, name))
+            .collect_by_insert();
         let known = || state.target.iter().filter(|key| names.contains_key(&key.0));
         if !known().eq(self.assigned.keys()) {
-            self.assigned = known().map(|key| (*key, TopicPartition { topic: names[&key.0].clone(), partition: key.1 })).collect();
+            self.assigned =
+                known().map(|key| (*key, TopicPartition { topic: names[&key.0].clone(), partition: key.1 })).collect_by_insert();
             self.failing.retain(|key, _| self.assigned.contains_key(key));
             state.assignment = self.assigned.values().cloned().collect();
             state.assignment.sort();

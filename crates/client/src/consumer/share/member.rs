@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use milena_protocol::ErrorCode;
 use milena_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use milena_support::CollectByInsert;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -117,7 +118,11 @@ impl Member {
         self.backoff.reset();
         if let Some(assignment) = response.assignment {
             self.assign(
-                assignment.topic_partitions.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect(),
+                assignment
+                    .topic_partitions
+                    .iter()
+                    .flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index)))
+                    .collect_by_insert(),
             );
         }
         self.heartbeats = self.heartbeats.saturating_add(1);

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -117,7 +118,7 @@ impl ShareConsumer {
     ///
     /// The group's `share.auto.offset.reset` decides where it starts in a new partition; by default, at the end.
     pub fn subscribe(&mut self, topics: impl IntoIterator<Item = impl AsRef<str>>) -> Result<()> {
-        let topics: BTreeSet<String> = topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect();
+        let topics: BTreeSet<String> = topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect_by_insert();
         topics.iter().try_for_each(|topic| check_topic_name(topic))?;
         if topics.is_empty() {
             return Err(Error::new(ErrorKind::InvalidArgument, "the list of topics is empty; use unsubscribe to leave the group"));

@@ -9,6 +9,7 @@ use milena_protocol::messages::share_acknowledge_request::{self, AcknowledgePart
 use milena_protocol::messages::share_acknowledge_response::ShareAcknowledgeResponse;
 use milena_protocol::messages::share_fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest};
 use milena_protocol::messages::share_fetch_response::ShareFetchResponse;
+use milena_support::CollectByInsert;
 use tokio::sync::mpsc;
 
 use super::AcquireMode;
@@ -84,7 +85,7 @@ impl Session {
     ) {
         assert!(acknowledgements.keys().all(|key| wanted.contains_key(key)), "a fetch acknowledges only its own partitions");
         let added = wanted.keys().filter(|key| !self.partitions.contains_key(key));
-        let listed: BTreeSet<&Key> = added.chain(acknowledgements.keys()).collect();
+        let listed: BTreeSet<&Key> = added.chain(acknowledgements.keys()).collect_by_insert();
         let batch = |span: Span| share_fetch_request::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::Poll;
 
+use milena_support::CollectByInsert;
 use tokio::time::timeout_at;
 
 pub(super) use self::request::perform;
@@ -70,7 +71,7 @@ impl Producer {
         offsets: impl IntoIterator<Item = (TopicPartition, CommittedOffset)>,
         group: &GroupMetadata,
     ) -> Result<()> {
-        let offsets: BTreeMap<_, _> = offsets.into_iter().collect();
+        let offsets: BTreeMap<_, _> = offsets.into_iter().collect_by_insert();
         for (partition, committed) in &offsets {
             check_topic_name(partition.topic())?;
             if partition.partition < 0 || committed.offset < 0 {

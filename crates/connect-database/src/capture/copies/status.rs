@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use milena_connect_api::support::{CapturedTable, Checkpoint, OutdatedTable, Outlook};
+use milena_support::ByInsert;
 
 use super::{Copies, Outdated};
 use crate::capture::table::TableName;
@@ -43,7 +44,7 @@ impl Copies {
             assert!(current_at_ms.is_none() || self.outlines.contains_key(table), "{table} is current without a copy");
             CapturedTable { name: table.to_string(), topic: topic(table), current_at_ms }
         };
-        let tables = BTreeSet::from_iter(self.outlines.keys().chain(self.outdated.keys()).chain(self.uncovered.keys()));
+        let tables = BTreeSet::by_insert(self.outlines.keys().chain(self.outdated.keys()).chain(self.uncovered.keys()));
         Some(Checkpoint { time_ms, tables: tables.into_iter().map(describe).collect() })
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use milena_connect_api::support::RepairMark;
 use milena_connect_api::{Error, ErrorKind, Record, Result, Value};
+use milena_support::ByInsert;
 use tokio::time::Instant;
 
 use super::{Origin, Output, size};
@@ -49,7 +50,7 @@ impl<P: Position> Output<P> {
         if std::mem::replace(&mut self.settings.copies().is_listed, true) {
             return Ok(());
         }
-        let tables = BTreeSet::from_iter(queries.tables().await?.into_iter().filter(|table| !self.settings.is_signal_table(table)));
+        let tables = BTreeSet::by_insert(queries.tables().await?.into_iter().filter(|table| !self.settings.is_signal_table(table)));
         self.agenda.requests.retain(|request| tables.contains(&request.table));
         self.settings.copies().on_listing(&tables);
         Ok(())

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_connect_api::support::stable_hash;
 use milena_connect_api::{Error, ErrorKind, Result};
+use milena_support::CollectByInsert;
 
 use super::replacement::define;
 use super::{Table, Tables};
@@ -73,7 +74,7 @@ impl Tables {
             for statement in statements {
                 define(connection, &statement).await?;
             }
-            Ok(copy.columns.into_iter().map(|column| (column.name, column.declared)).collect())
+            Ok(copy.columns.into_iter().map(|column| (column.name, column.declared)).collect_by_insert())
         };
         created.await.map_err(|error: Error| match error.kind() {
             ErrorKind::Retriable => error,

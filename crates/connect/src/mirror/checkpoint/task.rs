@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use milena_client::admin::{Admin, ConfigChange, ConfigResource, ConfigResourceType, ConfigSource, GroupListing, OffsetSpec};
 use milena_client::{ConsumerRecord, ErrorCode, Uuid};
+use milena_support::{ByInsert, CollectByInsert};
 use tokio::time::{Instant, sleep};
 
 use super::OWN_TOPICS;
@@ -149,7 +150,7 @@ impl Task {
             topic.is_some_and(|topic| topic.partitions.iter().any(|it| it.index == remote.partition() && it.leader.is_some()))
         };
         let listed = self.target.list_offsets(&Vec::from_iter(remotes.iter().filter(is_led).cloned()), spec).await?;
-        Ok(listed.into_iter().filter_map(|(remote, listed)| Some((remote, listed.ok()??.offset))).collect())
+        Ok(listed.into_iter().filter_map(|(remote, listed)| Some((remote, listed.ok()??.offset))).collect_by_insert())
     }
 
     /// Only moves offsets forward, so it does not undo what the group has consumed in the target.
@@ -174,7 +175,8 @@ impl Task {
         if self.own_topics.is_none() || !has_copies() {
             return Ok(());
         }
-        let committed = self.source.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect();
+        let committed =
+            self.source.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect_by_insert();
         let translated = self.translate_to_own_topics(&committed).await?;
         if translated.is_empty() {
             return Ok(());
@@ -195,7 +197,7 @@ impl Task {
             let offset = if offset <= *ends.get(&original)? { offset.max(start) } else { start };
             Some((original, offset))
         };
-        Ok(translated.into_iter().filter_map(within).collect())
+        Ok(translated.into_iter().filter_map(within).collect_by_insert())
     }
 
     /// Commits `offsets` with their metadata in the target, unless the group has members there.
@@ -205,7 +207,7 @@ impl Task {
         }
         // Only a consumer can commit metadata, and it needs connections of its own.
         let committed = if offsets.iter().all(|(.., metadata)| metadata.is_empty()) {
-            let offsets = offsets.into_iter().map(|(remote, offset, _)| (remote, offset)).collect();
+            let offsets = offsets.into_iter().map(|(remote, offset, _)| (remote, offset)).collect_by_insert();
             self.target.try_alter_group_offsets(group, &offsets).await?.all().map(drop)
         } else {
             self.flow.clients(End::Target).admin.commit_for(group, offsets).await?
@@ -224,7 +226,8 @@ impl Task {
         let in_source = start_offsets(&self.source, group).await?;
         let offsets = in_source.iter().map(|(partition, offset)| (partition.clone(), *offset, String::new()));
         let translated = self.translate(group, offsets.collect()).await?.into_iter().map(|(remote, it)| (remote, it.offsets.downstream));
-        let mut ahead: BTreeMap<_, _> = translated.filter(|(remote, offset)| current.get(remote).is_none_or(|it| it < offset)).collect();
+        let mut ahead: BTreeMap<_, _> =
+            translated.filter(|(remote, offset)| current.get(remote).is_none_or(|it| it < offset)).collect_by_insert();
         // A start offset has no metadata that could show who has set it.
         ahead.extend(self.translate_to_own_topics(&in_source).await?.into_iter().filter(|(original, _)| !current.contains_key(original)));
         if !ahead.is_empty() {
@@ -250,17 +253,18 @@ pub(in crate::mirror) async fn start_offsets(admin: &Admin, group: &str) -> Resu
     listed
         .into_iter()
         .filter_map(|(partition, it)| it.map(|it| Some((partition, it.start_offset?))).map_err(Into::into).transpose())
-        .collect()
+        .collect::<Result<Vec<_>>>()
+        .map(ByInsert::by_insert)
 }
 
 async fn share_options(admin: &Admin, group: &ConfigResource) -> Result<BTreeMap<String, String>> {
     let entries = admin.describe_configs(std::slice::from_ref(group)).await?.remove(group).transpose()?.unwrap_or_default();
     let own = entries.into_iter().filter(|entry| entry.source == ConfigSource::Group && entry.name.starts_with("share."));
-    Ok(own.filter_map(|entry| Some((entry.name, entry.value?))).collect())
+    Ok(own.filter_map(|entry| Some((entry.name, entry.value?))).collect_by_insert())
 }
 
 async fn topic_ids(admin: &Admin) -> Result<BTreeMap<String, Option<Uuid>>> {
-    Ok(admin.list_topics().await?.into_iter().map(|topic| (topic.name, Some(topic.id).filter(|id| !id.is_zero()))).collect())
+    Ok(admin.list_topics().await?.into_iter().map(|topic| (topic.name, Some(topic.id).filter(|id| !id.is_zero()))).collect_by_insert())
 }
 
 impl Timer {

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{Consumer, ConsumerRecord, SeekTo, Uuid};
 use milena_connect_api::support::{Outcome, PartitionState, Progress};
+use milena_support::{ByInsert, CollectByInsert};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -104,7 +105,7 @@ impl Task {
 
     /// Only the connector creates a copy, because the producer would give it the target's default partitions and options.
     async fn find_copies(&mut self, partitions: &[TopicPartition]) -> Result<()> {
-        let names: BTreeMap<_, _> = partitions.iter().map(|it| (it.topic(), self.flow.remote_name(it.topic()))).collect();
+        let names: BTreeMap<_, _> = partitions.iter().map(|it| (it.topic(), self.flow.remote_name(it.topic()))).collect_by_insert();
         let deadline = Instant::now() + LOOKUP_TIMEOUT;
         loop {
             self.target_ids = topics::ids(&self.target, names.values().map(String::as_str)).await?;
@@ -176,7 +177,7 @@ impl Task {
     async fn check_copies(&mut self) -> Result<()> {
         self.check_at = Instant::now() + COPY_CHECK_INTERVAL;
         let assigned = self.flow.config.list(ASSIGNED_PARTITIONS).into_iter().filter_map(parse_partition);
-        let names: BTreeSet<_> = assigned.map(|partition| self.flow.remote_name(partition.topic())).collect();
+        let names: BTreeSet<_> = assigned.map(|partition| self.flow.remote_name(partition.topic())).collect_by_insert();
         let Ok(Ok(ids)) = timeout(LOOKUP_TIMEOUT, topics::ids(&self.target, names.iter().map(String::as_str))).await else { return Ok(()) };
         let is_new =
             |name: &String, id: &Option<Uuid>| self.target_ids.get(name).is_none_or(|old| old.is_some() && id.is_some() && old != id);
@@ -232,7 +233,7 @@ impl Task {
 
     /// Moves the offsets past markers and aborted records, so that their deletion is no gap.
     fn pass_markers(&mut self, offsets: &mut SourceOffsets) {
-        let busy = BTreeSet::from_iter(self.in_flight.iter().flatten().map(|run| &run.partition).chain(self.rewinds.keys()));
+        let busy = BTreeSet::by_insert(self.in_flight.iter().flatten().map(|run| &run.partition).chain(self.rewinds.keys()));
         for (partition, position) in self.consumer.positions() {
             let is_at_end = self.consumer.current_lag(&partition) == Some(0) && !busy.contains(&partition);
             if let Some(copy) =

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use milena_client::{Delivery, ErrorKind as ClientErrorKind};
 use milena_connect_api::support::Outcome;
+use milena_support::CollectByInsert;
 
 use super::SourceTask;
 use crate::runtime::pipeline::Rejection;
@@ -39,7 +40,7 @@ impl SourceTask<'_> {
             }
             batch.push(pending);
         }
-        self.context.track_topics(&topics.iter().map(|topic| &**topic).collect()).await;
+        self.context.track_topics(&topics.iter().map(|topic| &**topic).collect_by_insert()).await;
         self.isolated.extend(Some(batch).filter(|batch| !batch.is_empty()));
         match (failed.is_empty(), self.in_transaction) {
             (true, _) => Ok(()),

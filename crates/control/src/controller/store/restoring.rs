@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use milena_engine::metadata::{Image, Metadata, Options};
 use milena_os::Os;
+use milena_support::{ByInsert, CollectByInsert};
 use openraft::EntryPayload;
 
 use super::opening::{SUPERSEDED, keep_copy};
@@ -86,8 +87,9 @@ impl Survivor {
             let last = LogId::new((self.term + TERM_MARGIN).into(), self.last.index + succession::INDEX_MARGIN);
             let old = self.state.membership.membership();
             let lineage = lineage_of(old).map(|lineage| succession::successor(lineage, os.entropy.uuid()));
-            let voters = BTreeMap::from([(node, Voter { identity: self.identity, endpoint: None, lineage })]);
-            let membership = Membership::new(vec![[node].into()], voters).map_err(|error| io::Error::other(error.to_string()))?;
+            let voters = BTreeMap::by_insert([(node, Voter { identity: self.identity, endpoint: None, lineage })]);
+            let membership = Membership::new(vec![[node].into_iter().collect_by_insert()], voters)
+                .map_err(|error| io::Error::other(error.to_string()))?;
             let mut image = self.state.image.clone();
             Metadata::new(self.state.image.clone(), options).after_lost_quorum().iter().for_each(|record| image.apply(record));
             let (offset, epoch) = place(&last)?;

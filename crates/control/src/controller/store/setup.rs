@@ -9,6 +9,7 @@ use milena_engine::types::BrokerId;
 use milena_os::Os;
 use milena_os::disk::Disk;
 use milena_protocol::batch::RawBatch;
+use milena_support::{ByInsert, CollectByInsert};
 use openraft::EntryPayload;
 
 use super::{METADATA_FOLDER, StoreError};
@@ -37,8 +38,9 @@ pub(crate) fn write_new(
     decisions: &[impl AsRef<[Record]>],
 ) -> Result<(), StoreError> {
     let write = || {
-        let nodes = BTreeMap::from([(node, Voter { identity: Identity::of_directory(directory_id), ..Voter::default() })]);
-        let membership = Membership::new(vec![[node].into()], nodes).map_err(|error| io::Error::other(error.to_string()))?;
+        let nodes = BTreeMap::by_insert([(node, Voter { identity: Identity::of_directory(directory_id), ..Voter::default() })]);
+        let membership =
+            Membership::new(vec![[node].into_iter().collect_by_insert()], nodes).map_err(|error| io::Error::other(error.to_string()))?;
         let facts = decisions.iter().map(AsRef::as_ref).filter(|facts| !facts.is_empty());
         let payloads =
             std::iter::once(EntryPayload::Membership(membership)).chain(facts.map(|facts| EntryPayload::Normal(Facts(facts.into()))));
@@ -118,7 +120,7 @@ pub(crate) fn has_decisions(os: &Os, directory: &Path) -> Result<bool, StoreErro
 pub(crate) fn directories_in_use(os: &Os, directory: &Path, node: BrokerId) -> Result<BTreeSet<DirectoryId>, StoreError> {
     let image = stored_image(os, directory)?;
     let partitions = image.topics_with_held().flat_map(|topic| topic.partitions.values());
-    Ok(partitions.filter_map(|partition| partition.directory(node)).filter(|id| *id != DirectoryId::UNASSIGNED).collect())
+    Ok(partitions.filter_map(|partition| partition.directory(node)).filter(|id| *id != DirectoryId::UNASSIGNED).collect_by_insert())
 }
 
 /// The image after every entry of the log in `directory`, committed or not. Before the cluster's first decision, it has the credentials

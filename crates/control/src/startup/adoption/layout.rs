@@ -38,7 +38,10 @@ pub(super) struct Folder {
 impl Found {
     pub(super) fn layout(&self, places: &[(PathBuf, DirectoryId)]) -> Layout {
         let folder = |folder: &Folder| Some(((folder.id?, folder.index), folder.directory));
-        Layout { directories: places.iter().map(|(_, id)| *id).collect(), folders: self.folders.iter().filter_map(folder).collect() }
+        Layout {
+            directories: places.iter().map(|(_, id)| *id).collect_by_insert(),
+            folders: self.folders.iter().filter_map(folder).collect_by_insert(),
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use milena_engine::types::BrokerId;
 use milena_node::runtime::security::check_stored;
 use milena_os::Os;
 use milena_os::disk::Disk;
+use milena_support::CollectByInsert;
 
 use super::{AdoptError, KEPT, kafka_log};
 use crate::controller::store::restrict_access;
@@ -25,7 +26,7 @@ pub(super) fn check(os: &Os, config: &BrokerConfig, adopted: &Adopted) -> Result
         let Record::Config { resource, name, value: Some(value) } = record else { return None };
         (*resource == own).then(|| (name.clone(), value.clone()))
     });
-    check_stored(os, config, options.collect())
+    check_stored(os, config, options.collect_by_insert())
         .map(drop)
         .map_err(|error| refuse(format!("has dynamic options that cannot be honoured: {error}")))
 }

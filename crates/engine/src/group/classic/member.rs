@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use milena_support::CollectByInsert;
 
 use crate::group::cause::TriggeringMember;
 use crate::group::records::StoredMember;
@@ -32,7 +33,7 @@ impl<'a> Supporters<'a> {
         let mut supporters = Self { members: 0, of: BTreeMap::new() };
         for protocols in members {
             supporters.members += 1;
-            for name in protocols.iter().map(|protocol| protocol.name.as_str()).collect::<BTreeSet<_>>() {
+            for name in protocols.iter().map(|protocol| protocol.name.as_str()).collect_by_insert::<BTreeSet<_>>() {
                 *supporters.of.entry(name).or_default() += 1;
             }
         }

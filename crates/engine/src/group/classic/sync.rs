@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use milena_support::CollectByInsert;
 
 use super::member::MembershipError;
 use super::{ClassicGroup, State};
@@ -77,7 +78,7 @@ impl ClassicGroup {
             turn.reply(before, Reply::Sync(Err(SyncError::Superseded)));
         }
         if self.is_leader(&ask.member) {
-            self.assign(turn, ask.assignments.into_iter().collect());
+            self.assign(turn, ask.assignments.into_iter().collect_by_insert());
         }
     }
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use milena_protocol::records::consumer_protocol::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use milena_protocol::{Cursor, Encoder};
+use milena_support::ByInsert;
 
 use super::member::Member;
 use super::{ClassicGroup, State};
@@ -121,7 +122,8 @@ impl ClassicGroup {
         self.is_partly_assigned = false;
         let Some(hold) = self.hold() else { return };
         let reduce = |(id, share): (&MemberId, &Bytes)| Some((id.clone(), without(hold, share)?));
-        let reduced: Option<BTreeMap<MemberId, Bytes>> = self.may_withhold().ok().and_then(|()| shares.iter().map(reduce).collect());
+        let reduced: Option<BTreeMap<MemberId, Bytes>> =
+            self.may_withhold().ok().and_then(|()| shares.iter().map(reduce).collect::<Option<Vec<_>>>().map(ByInsert::by_insert));
         match (reduced, &mut self.withholding) {
             (Some(reduced), Some(withholding)) => {
                 withholding.generation = Some(self.generation);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use milena_protocol::records::consumer_protocol::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use milena_protocol::{Cursor, Encoder};
+use milena_support::CollectByInsert;
 
 use super::Draft;
 use super::heartbeat::ConsumerHeartbeatError;
@@ -41,7 +42,7 @@ pub(super) fn read_subscription(image: &Image, metadata: &[u8]) -> Option<Subscr
             owned.entry(known.id).or_default().extend(topic.partitions.into_iter().map(PartitionIndex));
         }
     }
-    Some(Subscription { topics: read.topics.into_iter().map(TopicName::from).collect(), owned, rack: read.rack_id })
+    Some(Subscription { topics: read.topics.into_iter().map(TopicName::from).collect_by_insert(), owned, rack: read.rack_id })
 }
 
 /// What a leader dealt out to a member. Empty: nothing.

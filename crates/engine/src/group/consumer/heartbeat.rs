@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::member::{self, AWAY, Assignment, Current, Member, Profile, Reconciliation};
 use super::reconcile::Step;
 use super::{Draft, regex, target};
@@ -230,7 +232,7 @@ impl Draft<'_, '_> {
             profile.assignor.clone_from(&ask.assignor);
         }
         if let Some(topics) = &ask.topics {
-            profile.topics = topics.iter().cloned().collect();
+            profile.topics = topics.iter().cloned().collect_by_insert();
         }
         if let Some(regex) = &ask.regex {
             profile.regex.clone_from(regex);

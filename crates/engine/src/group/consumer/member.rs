@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use crate::group::{InstanceId, Protocol, TopicName};
 use crate::types::{PartitionIndex, TopicId};
 
@@ -99,13 +101,16 @@ impl Current {
 
     /// As after a restart of its static member: what it owns, without since when.
     pub(super) fn of_a_former_life(&self, epoch: i32) -> Self {
-        let assigned =
-            self.assigned.iter().map(|(topic, partitions)| (*topic, partitions.keys().map(|index| (*index, 0)).collect())).collect();
+        let assigned = self
+            .assigned
+            .iter()
+            .map(|(topic, partitions)| (*topic, partitions.keys().map(|index| (*index, 0)).collect_by_insert()))
+            .collect_by_insert();
         Self { epoch, previous_epoch: self.previous_epoch, state: Reconciliation::Stable, assigned, pending_revocation: Assigned::new() }
     }
 }
 
 /// The partitions alone.
 pub(in crate::group) fn plain(assigned: &Assigned) -> Assignment {
-    assigned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
+    assigned.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect_by_insert())).collect_by_insert()
 }

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use super::classic_member::{read_assignment, read_subscription, write_assignment};
 use super::heartbeat::ConsumerHeartbeatError;
 use super::member::{ClassicMember, Current, Profile, Reconciliation};
@@ -66,12 +68,12 @@ impl Draft<'_, '_> {
         }
         self.fact(ConsumerFact::TargetEpoch(Some(TargetEpoch { epoch: generation, assigned_at: Timestamp(0) })));
         for (id, profile, dealt) in members {
-            let since = |partitions: BTreeSet<_>| partitions.into_iter().map(|partition| (partition, generation)).collect();
+            let since = |partitions: BTreeSet<_>| partitions.into_iter().map(|partition| (partition, generation)).collect_by_insert();
             let current = Current {
                 epoch: generation,
                 previous_epoch: generation,
                 state: Reconciliation::Stable,
-                assigned: dealt.into_iter().map(|(topic, partitions)| (topic, since(partitions))).collect(),
+                assigned: dealt.into_iter().map(|(topic, partitions)| (topic, since(partitions))).collect_by_insert(),
                 pending_revocation: super::member::Assigned::new(),
             };
             self.fact(ConsumerFact::Current(id.clone(), Some(current)));

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_protocol::enums::AclOperation;
+use milena_support::CollectByInsert;
 use regex::{Regex, RegexBuilder};
 
 use super::{ConsumerGroup, Draft};
@@ -138,7 +139,13 @@ fn flags(chars: impl Iterator<Item = char>) -> Result<(), String> {
 
 fn resolve(image: &Image, pattern: &Regex, subject: Option<&Subject>) -> BTreeSet<TopicName> {
     let is_visible = |name: &&str| subject.is_none_or(|subject| subject.may(image.acls(), AclOperation::Describe, Resource::topic(name)));
-    image.topics().map(|topic| &*topic.name).filter(|name| pattern.is_match(name)).filter(is_visible).map(TopicName::from).collect()
+    image
+        .topics()
+        .map(|topic| &*topic.name)
+        .filter(|name| pattern.is_match(name))
+        .filter(is_visible)
+        .map(TopicName::from)
+        .collect_by_insert()
 }
 
 impl ConsumerGroup {
@@ -164,7 +171,7 @@ impl Draft<'_, '_> {
             return false;
         }
         let used: BTreeSet<String> =
-            self.group.members.values().map(|member| member.profile.regex.clone()).filter(|regex| !regex.is_empty()).collect();
+            self.group.members.values().map(|member| member.profile.regex.clone()).filter(|regex| !regex.is_empty()).collect_by_insert();
         if used.is_empty() {
             return false;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
 use twox_hash::XxHash3_64;
 
 use super::Draft;
@@ -90,7 +91,7 @@ fn partition_count(topic: &Topic) -> i32 {
 
 /// The ids of those topics that exist.
 pub(super) fn ids(image: &Image, names: &BTreeSet<TopicName>) -> BTreeSet<TopicId> {
-    names.iter().filter_map(|name| image.topic(name.as_str())).map(|topic| topic.id).collect()
+    names.iter().filter_map(|name| image.topic(name.as_str())).map(|topic| topic.id).collect_by_insert()
 }
 
 /// One number for all that an assignment depends on: ids, names, partitions and their racks. Kafka's, so that an adopted group is found

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use milena_support::CollectByInsert;
+
 use super::ConsumerGroup;
 use super::member::{AWAY, Current};
 use crate::group::MemberId;
@@ -13,7 +15,8 @@ use crate::group::hold::Hold;
 impl ConsumerGroup {
     /// The members that have not released the partitions. A static member that is away starts from the committed offsets when it returns.
     pub(in crate::group) fn owners_of(&self, hold: &Hold) -> Vec<TriggeringMember> {
-        let owners: BTreeSet<&MemberId> = hold.partitions().filter_map(|held| self.owner(held.topic_id, held.partition)).collect();
+        let owners: BTreeSet<&MemberId> =
+            hold.partitions().filter_map(|held| self.owner(held.topic_id, held.partition)).collect_by_insert();
         let is_present = |id: &&MemberId| self.member(id).is_some_and(|member| member.current.epoch != AWAY);
         owners.into_iter().filter(is_present).filter_map(|id| self.identity(id)).collect()
     }

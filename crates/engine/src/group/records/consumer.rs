@@ -28,6 +28,7 @@ use milena_protocol::records::consumer_offsets::consumer_group_target_assignment
 use milena_protocol::records::consumer_offsets::consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey;
 use milena_protocol::records::consumer_offsets::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue;
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
+use milena_support::CollectByInsert;
 
 use super::{from_millis, text, to_millis};
 use crate::group::consumer::member::{Assigned, Assignment, ClassicMember, Current, Profile, Reconciliation};
@@ -159,7 +160,7 @@ impl ConsumerFact {
                 let key = ConsumerGroupRegularExpressionKey::decode(cursor, 0)?;
                 let value = value.as_mut().map(ConsumerGroupRegularExpressionValue::decode_framed).transpose()?;
                 let resolved = value.map(|value| Resolved {
-                    topics: value.topics.into_iter().map(TopicName::from).collect(),
+                    topics: value.topics.into_iter().map(TopicName::from).collect_by_insert(),
                     version: value.version,
                     resolved_at: Timestamp(value.timestamp),
                 });
@@ -207,7 +208,7 @@ fn from_stored_profile(value: ConsumerGroupMemberMetadataValue) -> Profile {
         rack: value.rack_id,
         client_id: value.client_id,
         client_host: value.client_host,
-        topics: value.subscribed_topic_names.into_iter().map(TopicName::from).collect(),
+        topics: value.subscribed_topic_names.into_iter().map(TopicName::from).collect_by_insert(),
         regex: value.subscribed_topic_regex.unwrap_or_default(),
         rebalance_timeout: from_millis(value.rebalance_timeout_ms).unwrap_or_default(),
         assignor: value.server_assignor,
@@ -225,8 +226,8 @@ fn to_stored_target(assignment: &Assignment) -> ConsumerGroupTargetAssignmentMem
 }
 
 fn from_stored_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Assignment {
-    let topic = |topic: TopicPartition| (TopicId(topic.topic_id.0), topic.partitions.into_iter().map(PartitionIndex).collect());
-    value.topic_partitions.into_iter().map(topic).collect()
+    let topic = |topic: TopicPartition| (TopicId(topic.topic_id.0), topic.partitions.into_iter().map(PartitionIndex).collect_by_insert());
+    value.topic_partitions.into_iter().map(topic).collect_by_insert()
 }
 
 fn to_stored_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
@@ -259,9 +260,9 @@ fn from_stored_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Curr
         let topic = |topic: TopicPartitions| {
             // Before Kafka 4.3 nobody wrote since when: then a commit must carry the current epoch.
             let epochs = topic.assignment_epochs.unwrap_or_default().into_iter().chain(std::iter::repeat(epoch));
-            (TopicId(topic.topic_id.0), topic.partitions.into_iter().map(PartitionIndex).zip(epochs).collect())
+            (TopicId(topic.topic_id.0), topic.partitions.into_iter().map(PartitionIndex).zip(epochs).collect_by_insert())
         };
-        topics.into_iter().map(topic).collect()
+        topics.into_iter().map(topic).collect_by_insert()
     };
     Current {
         epoch,

@@ -23,6 +23,7 @@ use milena_protocol::records::consumer_offsets::share_group_target_assignment_me
 use milena_protocol::records::consumer_offsets::share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey;
 use milena_protocol::records::consumer_offsets::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue;
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
+use milena_support::CollectByInsert;
 
 use super::{GroupEpoch, TargetEpoch, text};
 use crate::group::share::{ShareProfile, StateTopics, Topics};
@@ -120,12 +121,12 @@ impl ShareFact {
                 let value = value.map(ShareGroupTargetAssignmentMemberValue::decode_framed).transpose()?;
                 Self::Target(
                     member,
-                    value.map(|value| value.topic_partitions.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect()),
+                    value.map(|value| value.topic_partitions.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect_by_insert()),
                 )
             }
             14 => {
                 let current = value.map(ShareGroupCurrentMemberAssignmentValue::decode_framed).transpose()?.map(|value| {
-                    let assignment = value.assigned_partitions.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect();
+                    let assignment = value.assigned_partitions.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect_by_insert();
                     (value.member_epoch, value.previous_member_epoch, assignment)
                 });
                 Self::Current(member, current)
@@ -142,11 +143,11 @@ fn flatten(assignment: &Assignment) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
 }
 
 fn assigned(topic: Uuid, partitions: &[i32]) -> (TopicId, BTreeSet<PartitionIndex>) {
-    (TopicId(topic.0), partitions.iter().copied().map(PartitionIndex).collect())
+    (TopicId(topic.0), partitions.iter().copied().map(PartitionIndex).collect_by_insert())
 }
 
 fn from_stored_profile(value: ShareGroupMemberMetadataValue) -> ShareProfile {
-    let topics = value.subscribed_topic_names.into_iter().map(TopicName::from).collect();
+    let topics = value.subscribed_topic_names.into_iter().map(TopicName::from).collect_by_insert();
     ShareProfile { rack: value.rack_id, client_id: value.client_id, client_host: value.client_host, topics }
 }
 
@@ -171,14 +172,14 @@ fn to_stored_topics(topics: &StateTopics) -> ShareGroupStatePartitionMetadataVal
 }
 
 fn from_stored_topics(value: ShareGroupStatePartitionMetadataValue) -> StateTopics {
-    let list = |topics: &[TopicPartitionsInfo]| topics.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect();
+    let list = |topics: &[TopicPartitionsInfo]| topics.iter().map(|it| assigned(it.topic_id, &it.partitions)).collect_by_insert();
     let named = value.initializing_topics.iter().chain(&value.initialized_topics).map(|it| (it.topic_id, &it.topic_name));
     let named = named.chain(value.deleting_topics.iter().map(|it| (it.topic_id, &it.topic_name)));
-    let names: BTreeMap<_, _> = named.map(|(id, name)| (TopicId(id.0), TopicName::from(name.as_str()))).collect();
+    let names: BTreeMap<_, _> = named.map(|(id, name)| (TopicId(id.0), TopicName::from(name.as_str()))).collect_by_insert();
     StateTopics {
         initializing: list(&value.initializing_topics),
         initialized: list(&value.initialized_topics),
-        deleting: value.deleting_topics.iter().map(|it| TopicId(it.topic_id.0)).collect(),
+        deleting: value.deleting_topics.iter().map(|it| TopicId(it.topic_id.0)).collect_by_insert(),
         names,
     }
 }

@@ -32,6 +32,7 @@ use milena_protocol::records::consumer_offsets::streams_group_topology_value::{
     self as stored, StreamsGroupTopologyValue as TopologyValue,
 };
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder};
+use milena_support::CollectByInsert;
 
 use super::{TargetEpoch, from_millis, text, to_millis};
 use crate::group::streams::{
@@ -193,7 +194,7 @@ fn load_profile(value: MemberValue) -> Profile {
         topology_epoch: value.topology_epoch,
         process: value.process_id,
         endpoint: value.user_endpoint.map(|endpoint| Endpoint { host: endpoint.host, port: endpoint.port }),
-        tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect(),
+        tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect_by_insert(),
     }
 }
 
@@ -206,7 +207,8 @@ fn store_target(target: &Tasks) -> TargetValue {
 }
 
 fn load_target(value: TargetValue) -> Tasks {
-    let load = |tasks: Vec<TargetTasks>| tasks.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect();
+    let load =
+        |tasks: Vec<TargetTasks>| tasks.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect_by_insert();
     Tasks { active: load(value.active_tasks), standby: load(value.standby_tasks) }
 }
 
@@ -248,8 +250,8 @@ fn load_current(value: CurrentValue) -> Current {
         TaskId::all_of(&tasks.subtopology_id, tasks.partitions).zip(epochs)
     };
     let load = |active: Vec<CurrentTasks>, standby: Vec<CurrentTasks>| Held {
-        active: active.into_iter().flat_map(with_epochs).collect(),
-        standby: standby.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect(),
+        active: active.into_iter().flat_map(with_epochs).collect_by_insert(),
+        standby: standby.into_iter().flat_map(|it| TaskId::all_of(&it.subtopology_id, it.partitions)).collect_by_insert(),
     };
     Current {
         epoch,
@@ -300,7 +302,7 @@ fn load_topology(value: TopologyValue) -> Topology {
         name: topic.name.into(),
         partitions: topic.partitions,
         replication_factor: topic.replication_factor,
-        configs: topic.topic_configs.into_iter().map(|config| (config.key, config.value)).collect(),
+        configs: topic.topic_configs.into_iter().map(|config| (config.key, config.value)).collect_by_insert(),
     };
     let group =
         |it: stored::CopartitionGroup| CopartitionGroup { sources: it.source_topics, repartition_sources: it.repartition_source_topics };

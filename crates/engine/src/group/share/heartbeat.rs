@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_config::broker::GROUP_SHARE_MAX_SIZE;
 use milena_config::group_config::is_work_queue;
+use milena_support::CollectByInsert;
 use twox_hash::XxHash3_64;
 
 use super::{Draft, ShareGroupError, ShareProfile, ShareReply, StateWork};
@@ -113,7 +114,7 @@ impl Draft<'_, '_> {
 
     /// The subscribed topics that exist.
     pub(super) fn subscribed(&self) -> impl Iterator<Item = &Topic> {
-        let names: BTreeSet<&TopicName> = self.group.subscriptions.distinct().flatten().collect();
+        let names: BTreeSet<&TopicName> = self.group.subscriptions.distinct().flatten().collect_by_insert();
         names.into_iter().filter_map(|name| self.image.topic(name.as_str()).map(|topic| &**topic))
     }
 
@@ -189,7 +190,7 @@ impl Draft<'_, '_> {
     /// Pairs each topic's partitions with its subscribers round-robin, until every one of both has a partner. Each topic continues with
     /// the member where the previous one stopped.
     fn assign(&self) -> BTreeMap<MemberId, Assignment> {
-        let mut targets: BTreeMap<_, _> = self.group.members.keys().map(|id| (id.clone(), Assignment::new())).collect();
+        let mut targets: BTreeMap<_, _> = self.group.members.keys().map(|id| (id.clone(), Assignment::new())).collect_by_insert();
         let mut paired = 0;
         for topic in self.subscribed() {
             let Some(partitions) = self.group.topics.initialized.get(&topic.id) else { continue };
@@ -213,7 +214,10 @@ impl Draft<'_, '_> {
             let subscribers = self.group.members.iter().filter(|(_, member)| member.profile.topics.contains(name));
             let (earlier, all) = subscribers.fold((0, 0), |(earlier, all), (other, _)| (earlier + usize::from(other < id), all + 1));
             let count = partitions.len().div_ceil(all).max(WORK_QUEUE_PARTITIONS).min(partitions.len());
-            target.insert(topic.id, partitions.iter().cycle().skip(earlier * partitions.len() / all).take(count).copied().collect());
+            target.insert(
+                topic.id,
+                partitions.iter().cycle().skip(earlier * partitions.len() / all).take(count).copied().collect_by_insert(),
+            );
         }
         target
     }

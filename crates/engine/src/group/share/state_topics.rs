@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use milena_config::broker::GROUP_SHARE_INITIALIZE_RETRY_INTERVAL_MS;
+use milena_support::CollectByInsert;
 
 use super::{Draft, ShareGroupError, ShareReply, Topics};
 use crate::group::TopicName;
@@ -41,7 +42,7 @@ impl StateTopics {
         let mut added = Topics::new();
         for (id, known) in &self.initialized {
             let Some(topic) = image.topic_by_id(*id).filter(|topic| known.len() < topic.partitions.size()) else { continue };
-            added.insert(*id, topic.partitions.keys().filter(|index| !known.contains(index)).copied().collect());
+            added.insert(*id, topic.partitions.keys().filter(|index| !known.contains(index)).copied().collect_by_insert());
         }
         added
     }
@@ -63,7 +64,7 @@ impl Draft<'_, '_> {
                 work.delete.extend((self.timers.deleting_until <= self.turn.now.monotonic).then_some(topic.id));
             } else if initialized.map_or(0, BTreeSet::len) < topic.partitions.size() {
                 let missing = topic.partitions.keys().filter(|index| initialized.is_none_or(|known| !known.contains(index)));
-                work.initialize.insert(topic.id, missing.copied().collect());
+                work.initialize.insert(topic.id, missing.copied().collect_by_insert());
             }
         }
         if !work.delete.is_empty() {
@@ -102,7 +103,7 @@ impl Draft<'_, '_> {
             topics.initialized.retain(|id, _| !is_asked(id));
         });
         self.defer_deletions();
-        let delete = self.group.topics.deleting.iter().copied().filter(is_asked).collect();
+        let delete = self.group.topics.deleting.iter().copied().filter(is_asked).collect_by_insert();
         Ok(ShareReply { work: StateWork { delete, ..StateWork::default() }, ..ShareReply::default() })
     }
 
@@ -142,7 +143,7 @@ impl Draft<'_, '_> {
         topics.initialized.retain(|id, partitions| !partitions.is_empty() && name(id).is_some());
         topics.deleting.retain(|id| name(id).is_some());
         let ids = topics.initializing.keys().chain(topics.initialized.keys()).chain(&topics.deleting);
-        topics.names = ids.filter_map(|id| Some((*id, name(id)?))).collect();
+        topics.names = ids.filter_map(|id| Some((*id, name(id)?))).collect_by_insert();
         if topics != self.group.topics {
             self.record(ShareFact::Topics(Some(topics)));
         }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use super::layout::Layout;
 use super::member::{Member, Profile, Tasks};
 use super::topology::Topology;
@@ -75,7 +77,7 @@ impl StreamsGroup {
         let epoch = self.epoch.epoch;
         let awaited = self.members.values().filter(|member| !member.current.is_reconciled_to(epoch)).count();
         let subtopologies = self.topology.iter().filter(|_| !self.is_empty()).flat_map(|topology| &topology.subtopologies);
-        let subscribed = subtopologies.flat_map(|subtopology| subtopology.inputs()).cloned().collect();
+        let subscribed = subtopologies.flat_map(|subtopology| subtopology.inputs()).cloned().collect_by_insert();
         Watched {
             kind: GroupType::Streams,
             state: self.state().name(),

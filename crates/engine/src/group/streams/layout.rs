@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use super::heartbeat::Status;
 use super::member::TaskId;
 use super::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology, TopologyError};
@@ -40,7 +42,7 @@ pub(super) struct TaskRange {
 impl Layout {
     /// Errors: the topology would not pass validation. One that Kafka recorded was not validated here.
     pub(super) fn of(topology: &Topology, image: &Image) -> Result<Self, TopologyError> {
-        let mut layout = Self { metadata_hash: metadata_hash(image, &topology.topics().cloned().collect()), ..Self::default() };
+        let mut layout = Self { metadata_hash: metadata_hash(image, &topology.topics().cloned().collect_by_insert()), ..Self::default() };
         let mut absent = BTreeSet::new();
         for source in topology.subtopologies.iter().flat_map(|subtopology| &subtopology.sources) {
             match partition_count(image, source) {
@@ -124,7 +126,7 @@ pub(super) fn derive_repartition_counts(topology: &Topology, counts: &mut Counts
     }
     let mut widths: Vec<Option<i32>> = subtopologies.iter().map(|subtopology| widest_input(subtopology, counts)).collect();
     // Each subtopology is visited once, after its first input is known, so a cycle in the topology is harmless.
-    let mut ready: BTreeSet<usize> = (0..widths.len()).filter(|index| widths[*index].is_some()).collect();
+    let mut ready: BTreeSet<usize> = (0..widths.len()).filter(|index| widths[*index].is_some()).collect_by_insert();
     while let Some(index) = ready.pop_first() {
         for sink in &subtopologies[index].repartition_sinks {
             if counts.contains_key(sink) {

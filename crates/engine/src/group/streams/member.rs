@@ -5,6 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use crate::group::Reconciliation;
 
 /// One partition of a subtopology.
@@ -123,7 +125,7 @@ impl Held {
     }
 
     pub(super) fn tasks(&self) -> Tasks {
-        Tasks { active: self.active.keys().cloned().collect(), standby: self.standby.clone() }
+        Tasks { active: self.active.keys().cloned().collect_by_insert(), standby: self.standby.clone() }
     }
 }
 

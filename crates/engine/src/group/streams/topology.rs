@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use super::layout;
 use crate::group::TopicName;
 use crate::metadata::{check_topic_name, is_internal};
@@ -101,7 +103,7 @@ impl Topology {
         }
         // Whether the counts can be derived does not depend on their values.
         let sources = self.subtopologies.iter().flat_map(|subtopology| &subtopology.sources);
-        layout::derive_repartition_counts(self, &mut sources.map(|topic| (topic.clone(), 1)).collect())
+        layout::derive_repartition_counts(self, &mut sources.map(|topic| (topic.clone(), 1)).collect_by_insert())
     }
 
     /// Every topic that the topology mentions, with duplicates.
@@ -118,7 +120,7 @@ impl Topology {
     }
 
     pub(super) fn has_topics_of(&self, other: &Self) -> bool {
-        let own: BTreeSet<&TopicName> = self.topics().collect();
+        let own: BTreeSet<&TopicName> = self.topics().collect_by_insert();
         other.topics().all(|topic| own.contains(topic))
     }
 
@@ -132,7 +134,7 @@ impl Topology {
     }
 
     pub(super) fn by_id(&self) -> BTreeMap<&str, &Subtopology> {
-        self.subtopologies.iter().map(|subtopology| (&*subtopology.id, subtopology)).collect()
+        self.subtopologies.iter().map(|subtopology| (&*subtopology.id, subtopology)).collect_by_insert()
     }
 }
 

@@ -34,6 +34,7 @@ use std::ops::Range;
 use milena_protocol::batch::records::RecordsError;
 use milena_protocol::batch::split::RawBatch;
 use milena_protocol::batch::{BatchHeader, BuildError, HEADER_SIZE, Record, RecordIter};
+use milena_support::CollectByInsert;
 
 pub use cleaning::{Cleaning, Counts, Rewritten};
 pub use key_map::KeyMap;
@@ -198,7 +199,7 @@ impl Log {
             up_to: candidate.up_to,
             options: self.options,
             now: now.wall,
-            producers: self.producers.iter().map(last_of).collect(),
+            producers: self.producers.iter().map(last_of).collect_by_insert(),
             aborted: self.aborted.all().to_vec(),
             others_cleaned_to: Offset(i64::MAX),
             confirmed_horizon: i64::MAX,

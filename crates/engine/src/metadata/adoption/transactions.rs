@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_protocol::records::transaction_state::TransactionStateKey;
 use milena_protocol::records::transaction_state::transaction_log_value::TransactionLogValue;
 use milena_protocol::{Cursor, DecodeError};
+use milena_support::CollectByInsert;
 
 use super::Obstacle;
 use crate::log::Producers;
@@ -35,7 +36,7 @@ impl Transactions {
             Some(open) => {
                 let topics = open.transaction_partitions.iter().flatten();
                 let names = topics.flat_map(|topic| topic.partition_ids.iter().map(|index| format!("{}-{index}", topic.topic)));
-                self.open.insert(id, (ProducerId(open.producer_id), names.collect()))
+                self.open.insert(id, (ProducerId(open.producer_id), names.collect_by_insert()))
             }
             None => self.open.remove(&id),
         };

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use milena_support::CollectByInsert;
+
 use super::{Balancer, COOLDOWN_INTERVALS, Cooldown, SETTLE_INTERVALS, Tick};
 use crate::balance::{self, Broker, BrokerState, Disk, Goal, Reason, is_pinned};
 use crate::metadata::Partition;
@@ -83,7 +85,7 @@ impl Tick<'_> {
         let (metadata, image, now) = (self.metadata, &self.metadata.image, self.now);
         let before = std::mem::take(&mut self.balancer.down_since);
         let gone = ids.iter().copied().filter(|id| self.is_gone(*id));
-        self.balancer.down_since = gone.map(|id| (id, before.get(&id).copied().unwrap_or(now))).collect();
+        self.balancer.down_since = gone.map(|id| (id, before.get(&id).copied().unwrap_or(now))).collect_by_insert();
         if self.outage_among(ids.iter()).is_some() {
             self.restart_timeouts();
         }
@@ -93,7 +95,7 @@ impl Tick<'_> {
             _ if metadata.is_cordoned(id) || image.is_in_maintenance(id) || self.disk(id).is_none() => BrokerState::Cordoned,
             _ => BrokerState::Active,
         };
-        let states: BTreeMap<BrokerId, BrokerState> = ids.iter().map(|id| (*id, state(*id))).collect();
+        let states: BTreeMap<BrokerId, BrokerState> = ids.iter().map(|id| (*id, state(*id))).collect_by_insert();
         if states != self.balancer.states {
             if states.keys().any(|id| !self.balancer.states.contains_key(id)) {
                 self.balancer.cooling.retain(|_, cooldown| cooldown.is_by_operator);

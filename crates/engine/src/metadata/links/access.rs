@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use milena_config::dynamic::Operation;
 use milena_protocol::enums::{AclOperation, AclPatternType, AclPermissionType, AclResourceType};
 use milena_protocol::records::cluster_metadata::access_control_entry_record::AccessControlEntryRecord;
+use milena_support::ByInsert;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
@@ -122,7 +123,11 @@ impl Metadata {
         let (resource, mut owned) = (stored::resource(QUOTAS, &link.name), Values::new());
         let has_promoted_wave = self.has_promoted_wave(link);
         for SourceQuota { entity: named, key, value } in source {
-            let entity: Option<QuotaEntity> = named.iter().map(|(part, name)| Some((QuotaPart::from_name(part)?, name.clone()))).collect();
+            let entity: Option<QuotaEntity> = named
+                .iter()
+                .map(|(part, name)| Some((QuotaPart::from_name(part)?, name.clone())))
+                .collect::<Option<Vec<_>>>()
+                .map(ByInsert::by_insert);
             let change = [QuotaChange { key: key.clone(), value: Some(f64::from_bits(*value).into()) }];
             let altered = entity.ok_or_else(|| "unknown entity type".to_owned()).and_then(|entity| {
                 let is_equal = self.image.client_quotas(&entity).and_then(|own| own.get(key)).copied() == change[0].value;

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_protocol::enums::{AclPatternType, AclPermissionType, AclResourceType};
+use milena_support::{ByInsert, CollectByInsert};
 
 use super::access::{AFTER_PROMOTION, Copied, hash, notice};
 use super::stored::{self, SHARED_ACLS, Values};
@@ -37,7 +38,7 @@ impl<'a> Topics<'a> {
             };
             (&*topic.name, role)
         });
-        Self(topics.collect())
+        Self(topics.collect_by_insert())
     }
 
     /// A topic with `role` that `acl` applies to.
@@ -148,7 +149,7 @@ impl Metadata {
 
 /// `too_open` are the revoked grants that stay here, and the denials that are not copied.
 fn held_back(topic: &str, too_open: &[Acl]) -> Option<LinkNotice> {
-    let new = Topics(BTreeMap::from([(topic, Role::Copy)]));
+    let new = Topics(BTreeMap::by_insert([(topic, Role::Copy)]));
     let acl = too_open.iter().find(|acl| new.covered(acl, Role::Copy).is_some())?;
     let message = format!("topic {topic} is not copied until both clusters agree on {acl}, which also applies to a promoted topic");
     Some(LinkNotice { kind: LinkNoticeKind::Topic, subject: topic.to_owned(), message })

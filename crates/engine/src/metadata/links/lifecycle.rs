@@ -1,6 +1,7 @@
 //! Creates, changes, ends and deletes links.
 
 use milena_config::topic::RETENTION_PAUSED_UNTIL_MS;
+use milena_support::CollectByInsert;
 
 use super::stored::{
     self, CONNECTION, EARLIER_PRODUCERS, FORMER_LINK, GROUPS, IMPORTED_PRODUCERS, INDEX, LINK, PRODUCER_ID_FLOOR, QUOTAS, REPORT,
@@ -67,7 +68,7 @@ impl Metadata {
             (LinkStep::CopyAccess(access), Active) => return Ok(self.copy_access(&link, access)),
             (LinkStep::HoldGroups(groups), Active) => {
                 let storable = groups.into_iter().filter(|group| group.len() <= MAX_TEXT);
-                stored::replace(&self.image, &resource(GROUPS, &name), &storable.map(|group| (group, String::new())).collect())
+                stored::replace(&self.image, &resource(GROUPS, &name), &storable.map(|group| (group, String::new())).collect_by_insert())
             }
             (LinkStep::NoteSourceFenced, Active) => self.note_fences(link.clone()),
             (LinkStep::NoteCopies(notes), Active | Paused) => {

@@ -17,6 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use milena_support::CollectByInsert;
+
 use super::{CopyCheckpoint, CopyNote, LINK_FEATURE, Link, LinkConnection, LinkSpec, LinkState, SourceAcl};
 use crate::metadata::configs::MAX_TEXT;
 use crate::metadata::{ConfigKind, ConfigResource, Image, Record, Topic};
@@ -195,7 +197,7 @@ impl Image {
     }
 
     pub fn held_groups(&self, link: &str) -> BTreeSet<String> {
-        self.configs(&resource(GROUPS, link)).into_iter().flat_map(|groups| groups.keys().cloned()).collect()
+        self.configs(&resource(GROUPS, link)).into_iter().flat_map(|groups| groups.keys().cloned()).collect_by_insert()
     }
 
     /// The link that keeps clients from joining `group`, whose offsets are not final yet.
@@ -229,7 +231,7 @@ impl Image {
     pub(super) fn links_from(&self, source: &str) -> BTreeSet<String> {
         let index = self.configs(&resource(INDEX, "")).into_iter().flat_map(|index| index.iter());
         let former = index.filter(|(_, id)| *id == source).filter_map(|(key, _)| key.strip_prefix(FORMER_LINK));
-        let mut names: BTreeSet<String> = former.map(str::to_owned).collect();
+        let mut names: BTreeSet<String> = former.map(str::to_owned).collect_by_insert();
         for link in self.links() {
             if link.spec.source_cluster_id == source {
                 names.insert(link.name);
@@ -327,7 +329,7 @@ pub(super) fn link_records(image: &Image, link: &Link) -> Vec<Record> {
         ("changed.at", &link.changed_at),
         ("source.fenced", &link.is_source_fenced),
     ];
-    let mut values: Values = values.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect();
+    let mut values: Values = values.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect_by_insert();
     if !exclude.is_empty() {
         values.insert("exclude".to_owned(), exclude.clone());
     }

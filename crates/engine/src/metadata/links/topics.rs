@@ -3,6 +3,7 @@
 use milena_config::settings::Settings;
 use milena_config::topic_config;
 use milena_config::transfer::{Copier, Platform};
+use milena_support::CollectByInsert;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
@@ -72,7 +73,7 @@ impl SourceOption {
 /// The options that a copy gets, under the names of Kafka 4.
 fn effective(options: &[SourceOption]) -> Values {
     let is_copied = |option: &&SourceOption| option.is_relevant() && is_copied_option(&option.name);
-    let mut values: Values = options.iter().filter(is_copied).map(|option| (option.name.clone(), option.value.clone())).collect();
+    let mut values: Values = options.iter().filter(is_copied).map(|option| (option.name.clone(), option.value.clone())).collect_by_insert();
     if let Some(difference) = values.remove(TIMESTAMP_DIFFERENCE) {
         for name in TIMESTAMP_LIMITS {
             if values.get(name).is_none_or(|limit| limit.parse() == Ok(i64::MAX)) {

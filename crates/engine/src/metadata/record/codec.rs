@@ -23,6 +23,7 @@ use milena_protocol::records::cluster_metadata::{
     topic_record::TopicRecord, unregister_broker_record::UnregisterBrokerRecord, user_scram_credential_record::UserScramCredentialRecord,
 };
 use milena_protocol::{Cursor, DecodeError, EncodeError, Encoder, Uuid};
+use milena_support::ByInsert;
 
 use super::{
     BrokerChange, BrokerFeature, BrokerRegistration, DirectoryId, Endpoint, PartitionChange, PartitionRegistration, Record, RecoveryState,
@@ -205,7 +206,7 @@ impl TryFrom<Wire> for Record {
                 value: config.value,
             },
             Wire::ClientQuota(quota) => Self::ClientQuota {
-                entity: quota.entity.into_iter().map(to_entity_part).collect::<Result<_, EntryError>>()?,
+                entity: quota.entity.into_iter().map(to_entity_part).collect::<Result<Vec<_>, EntryError>>().map(ByInsert::by_insert)?,
                 key: quota.key,
                 value: (!quota.remove).then(|| quota.value.into()),
             },

@@ -22,6 +22,7 @@ use milena_requests::api::context::Broker;
 use milena_requests::api::errors::transaction::of_verification;
 use milena_requests::api::limits;
 use milena_storage::replica::partition::Partition;
+use milena_support::CollectByInsert;
 
 /// The verification state of one connection.
 #[derive(Debug, Default)]
@@ -95,7 +96,7 @@ impl Verifier {
         let protocol = if version >= 12 { Protocol::V2 } else { Protocol::V1 };
         let key = |batch: &FirstBatch| (batch.partition.topic_id, batch.partition.index, producer);
         if !verification::is_enabled(&broker.node, protocol) {
-            self.ready = Some(Verified(batches.iter().map(|batch| (key(batch), Ok(Verification::Disabled))).collect()));
+            self.ready = Some(Verified(batches.iter().map(|batch| (key(batch), Ok(Verification::Disabled))).collect_by_insert()));
             return;
         }
         let mut partitions = Partitions::new();

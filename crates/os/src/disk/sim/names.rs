@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::ByInsert;
+
 use super::faults::{Fault, Suffered};
 use crate::entropy::Random;
 
@@ -52,7 +54,7 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn new() -> Self {
-        Self { directories: BTreeMap::from([(ROOT, Directory::default())]), unsynced: Vec::new(), changes: 0 }
+        Self { directories: BTreeMap::by_insert([(ROOT, Directory::default())]), unsynced: Vec::new(), changes: 0 }
     }
 
     /// The number of the last change in a directory; `None`: it is a file.
@@ -175,7 +177,7 @@ impl Names {
 
     /// What can be reached by a name now, or could be after a crash; the rest may go.
     pub(super) fn reachable(&self) -> BTreeSet<Inode> {
-        let mut found = BTreeSet::from([ROOT]);
+        let mut found = BTreeSet::by_insert([ROOT]);
         let pending = self.unsynced.iter().flat_map(|change| &change.entries).filter_map(|(_, shows)| *shows);
         let mut open: Vec<Inode> = pending.chain([ROOT]).collect();
         found.extend(open.iter().copied());

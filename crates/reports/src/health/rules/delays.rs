@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
+
 use crate::health::finding::Finding;
 use crate::health::report::NodeReport;
 use crate::health::view::ClusterView;
@@ -41,7 +43,7 @@ fn slow_disk(view: &ClusterView) -> Option<Finding> {
     let latency = |id: i32| report(view, id)?.disks.iter().filter_map(|disk| Some((disk.shortest_write_ms?, &disk.path))).max();
     let ((ms, path), id) = view.brokers().filter_map(|(node, _)| Some((latency(node.id)?, node.id))).max()?;
     let shared = view.partitions().filter(|(_, partition)| partition.isr.contains(&id));
-    let peers: BTreeSet<i32> = shared.flat_map(|(_, partition)| &partition.isr).copied().filter(|peer| *peer != id).collect();
+    let peers: BTreeSet<i32> = shared.flat_map(|(_, partition)| &partition.isr).copied().filter(|peer| *peer != id).collect_by_insert();
     let (others_ms, _) = peers.into_iter().filter_map(latency).max()?;
     let others_ms = others_ms.max(1);
     let message = format!(

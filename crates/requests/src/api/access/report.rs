@@ -9,6 +9,7 @@ use milena_protocol::ErrorCode;
 use milena_reports::access::{Access, TOPICS_PER_REQUEST};
 use milena_reports::health::AclsWithoutEffect;
 use milena_security::jaas;
+use milena_support::CollectByInsert;
 
 use super::{Operation, Resource, are_acls_loaded};
 use crate::api::context::{Broker, Context};
@@ -28,9 +29,9 @@ pub(in crate::api) fn describe(context: &Context<'_>) -> Access {
         access.mechanisms.extend(listener.mechanisms.iter().map(|offer| offer.mechanism.to_owned()));
     }
     if context.allows_silently(Operation::Describe, Resource::CLUSTER) {
-        access.super_users = context.broker.access.config.iter().flat_map(|config| &config.super_users).cloned().collect();
+        access.super_users = context.broker.access.config.iter().flat_map(|config| &config.super_users).cloned().collect_by_insert();
         let users = security.scram_users().into_iter().chain(service_users(&context.node.config.settings));
-        access.node_logins = users.map(|user| format!("User:{user}")).collect();
+        access.node_logins = users.map(|user| format!("User:{user}")).collect_by_insert();
     }
     access
 }

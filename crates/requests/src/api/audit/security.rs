@@ -18,6 +18,7 @@ use milena_protocol::messages::expire_delegation_token_response::ExpireDelegatio
 use milena_protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use milena_protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use milena_reports::audit::{Activity, Change, Resource};
+use milena_support::ByInsert;
 use serde_json::{Map, Value, json};
 
 use super::{Audited, conclude_by_name, conclude_in_order, outcome};
@@ -184,7 +185,7 @@ fn entity_name<'a>(parts: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> S
 
 fn quota(image: &Image, entry: &EntryData) -> Resource {
     let parts = entry.entity.iter().map(|part| Some((QuotaPart::from_name(&part.entity_type)?, part.entity_name.clone())));
-    let current = parts.collect::<Option<QuotaEntity>>().and_then(|parts| image.client_quotas(&parts));
+    let current = parts.collect::<Option<Vec<_>>>().map(QuotaEntity::by_insert).and_then(|parts| image.client_quotas(&parts));
     let (mut old, mut new) = (Map::new(), Map::new());
     for change in &entry.ops {
         old.insert(change.key.clone(), current.and_then(|quotas| quotas.get(&change.key)).map(|value| value.get()).into());

@@ -24,6 +24,7 @@ use milena_protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use milena_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use milena_protocol::messages::write_txn_markers_response::WriteTxnMarkersResponse;
 use milena_reports::audit::{Activity, Change, Resource};
+use milena_support::CollectByInsert;
 use serde_json::{Map, Value, json};
 
 use super::{Audited, conclude_by_name, outcome, partition_name};
@@ -52,7 +53,7 @@ impl Audited for CreateTopicsRequest {
     fn conclude(response: &CreateTopicsResponse, change: &mut Change) {
         conclude_by_name(change, response.topics.iter().map(|topic| (&topic.name, topic.error_code)));
         let created = response.topics.iter().filter(|topic| topic.error_code == 0);
-        let created: BTreeMap<_, _> = created.map(|topic| (&topic.name, topic)).collect();
+        let created: BTreeMap<_, _> = created.map(|topic| (&topic.name, topic)).collect_by_insert();
         for resource in &mut change.resources {
             // Versions before 5 do not return the counts, and those before 7 not the ID.
             if let Some(topic) = created.get(&resource.name).filter(|topic| topic.num_partitions > 0) {
@@ -87,7 +88,8 @@ impl Audited for DeleteTopicsRequest {
 
     fn conclude(response: &DeleteTopicsResponse, change: &mut Change) {
         // A topic that was named by its ID is refused without its name.
-        let names: BTreeMap<_, _> = change.resources.iter().filter_map(|it| Some((it.old["topic_id"].as_str()?, &it.name))).collect();
+        let names: BTreeMap<_, _> =
+            change.resources.iter().filter_map(|it| Some((it.old["topic_id"].as_str()?, &it.name))).collect_by_insert();
         let name_of = |id: String| names.get(id.as_str()).map(|name| (*name).clone()).unwrap_or(id);
         let failed = response.responses.iter().filter(|result| result.error_code != 0);
         let named = failed.map(|it| (it.name.clone().unwrap_or_else(|| name_of(it.topic_id.to_string())), it.error_code));
@@ -153,7 +155,7 @@ impl Audited for DeleteRecordsRequest {
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|result| (partition_name(&topic.name, result.partition_index), result)));
-        let results: BTreeMap<_, _> = results.collect();
+        let results: BTreeMap<_, _> = results.collect_by_insert();
         for resource in &mut change.resources {
             let Some(result) = results.get(&resource.name) else { continue };
             resource.outcome = outcome(result.error_code);

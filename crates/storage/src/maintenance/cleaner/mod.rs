@@ -41,7 +41,7 @@ use milena_node::runtime::dirty_flag::DirtyFlag;
 use milena_node::runtime::io_tracker::{self, UnderWay};
 use milena_node::runtime::watch;
 use milena_os::thread::{JobLost, Worker};
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 
 use self::pass::{Pass, PassError, Progress};
@@ -206,7 +206,10 @@ pub fn start(maintenance: &Arc<Maintenance>, tasks: &mut JoinSet<()>) -> io::Res
     // What the metadata said before there were threads.
     let count = wanted(&maintenance.node.options.config().log.cleaner);
     maintenance.cleaner.wanted.send_replace(count);
-    let first = (0..count).map(|number| Ok((number, worker(&maintenance.node, number)?))).collect::<io::Result<BTreeMap<_, _>>>()?;
+    let first = (0..count)
+        .map(|number| Ok((number, worker(&maintenance.node, number)?)))
+        .collect::<io::Result<Vec<_>>>()
+        .map(BTreeMap::by_insert)?;
     tasks.spawn(keep(Arc::clone(maintenance), first));
     Ok(())
 }

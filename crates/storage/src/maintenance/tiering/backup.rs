@@ -15,6 +15,7 @@ use milena_engine::tier::report::ReportedBackup;
 use milena_engine::tier::upkeep::{LATE_UPLOADS_MS, may_delete_topic};
 use milena_engine::types::{Monotonic, Timestamp, TopicId};
 use milena_os::store::StoreError;
+use milena_support::CollectByInsert;
 
 use super::cluster::list_topics;
 use crate::replica::tier::owner::Owner;
@@ -63,7 +64,7 @@ impl Backups {
                 ..Self::default()
             };
         }
-        let topics = std::mem::replace(&mut self.topics, image.topics_with_held().map(|topic| topic.id).collect());
+        let topics = std::mem::replace(&mut self.topics, image.topics_with_held().map(|topic| topic.id).collect_by_insert());
         if !topics.is_subset(&self.topics) {
             self.sweeps_until = Some(now.monotonic + LATE_UPLOADS);
         }

@@ -8,8 +8,7 @@ use std::time::Duration;
 use milena_engine::metadata::Image;
 use milena_engine::tier::names;
 use milena_engine::types::{Monotonic, TopicId};
-use milena_support::Backoff;
-use milena_support::lock;
+use milena_support::{Backoff, CollectByInsert, lock};
 
 use super::Tiering;
 use super::backup::{self, Backups};
@@ -112,5 +111,5 @@ async fn watch_owner(tier: &Tier) -> Result<(), TierError> {
 
 /// The topics that have an entry in `directory`.
 pub(super) async fn list_topics(tier: &Tier, directory: &str) -> Result<BTreeSet<TopicId>, TierError> {
-    Ok(tier.store.list(directory).await?.iter().filter_map(|entry| names::topic_of(entry)).collect())
+    Ok(tier.store.list(directory).await?.iter().filter_map(|entry| names::topic_of(entry)).collect_by_insert())
 }

@@ -13,6 +13,7 @@ use milena_engine::tier::report::ReportedPartition;
 use milena_engine::tier::upkeep::{self, Mismatch, Precedence, Situation};
 use milena_engine::tier::{Kind, Manifest, Mode, TierSegment, names};
 use milena_engine::types::Offset;
+use milena_support::CollectByInsert;
 
 use super::survey::Repairs;
 use super::visit::{Next, Progress, Visit, Writer};
@@ -239,7 +240,7 @@ impl Visit<'_> {
 
     /// See [`upkeep::reconcile`].
     pub(super) fn reconcile(&self, next: &mut Manifest, precedence: Precedence) -> Result<(), TierError> {
-        let damaged = self.tier.faults.of(self.key, next).into_keys().collect();
+        let damaged = self.tier.faults.of(self.key, next).into_keys().collect_by_insert();
         let (is_start_confirmed, compacted_below) = (self.partition.is_start_confirmed(), self.partition.compacted_below());
         let (now, uploads) = (self.tier.node.now().wall, self.upload_rules().is_some());
         let (mode, deletes_on_disable) = (self.policy.mode, self.policy.tiering.deletes_on_disable);

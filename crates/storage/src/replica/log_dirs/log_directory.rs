@@ -50,7 +50,7 @@ use milena_node::runtime::io_tracker::{Calls, UnderWay};
 use milena_os::Os;
 use milena_os::disk::{Disk, FileSystem, OpenOptions};
 use milena_protocol::Uuid;
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 
 use super::checking::Replication;
 use super::future::{Assigned, Found, Name};
@@ -323,7 +323,7 @@ impl LogDirectories {
             let Directory { recovery_points, cleaned, log_starts, .. } = directory;
             [recovery_points, cleaned, log_starts].into_iter().flat_map(BTreeMap::keys).cloned().collect::<Vec<Name>>()
         };
-        let former = loaded.iter().flat_map(former).collect();
+        let former = loaded.iter().flat_map(former).collect_by_insert();
         Ok(Self {
             open_files: Arc::new(OpenFiles::new(disk.open_files_limit())),
             disk,
@@ -831,7 +831,7 @@ impl LogDirectories {
         let entry = |standing: &Standing| Some(((standing.topic.clone(), standing.index), offset(standing)?));
         let held_back = lock(&self.held_back);
         let kept = held_back.iter().filter_map(|key| Some((key.clone(), *before.get(key)?)));
-        let offsets: Offsets = kept.chain(standings.iter().filter_map(entry)).collect();
+        let offsets: Offsets = kept.chain(standings.iter().filter_map(entry)).collect_by_insert();
         drop(held_back);
         let text = offsets_text(&offsets);
         if name == HIGH_WATERMARKS {
@@ -844,7 +844,7 @@ impl LogDirectories {
 
     fn write_resume_points(&self, directory: &Directory, standings: &[Standing]) -> io::Result<()> {
         let point = |standing: &Standing| standing.resume.as_ref().map(|(topic, point)| ((*topic, standing.index), Arc::clone(point)));
-        directory.resume_file.write(&self.disk, &directory.path, standings.iter().filter_map(point).collect())
+        directory.resume_file.write(&self.disk, &directory.path, standings.iter().filter_map(point).collect_by_insert())
     }
 
     /// The stop is clean: recovery has nothing to do, and Kafka may be the next to write here.

@@ -11,7 +11,7 @@ use milena_engine::types::{Offset, PartitionIndex, TopicId};
 use milena_node::log::names::segment_bases;
 use milena_os::disk::{Disk, File, OpenOptions};
 use milena_protocol::hash::crc32c;
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 
 use super::future::{Assigned, Name};
 use super::log_directory::{Directory, LogDirectories, read_own};
@@ -152,7 +152,7 @@ impl LogDirectories {
 
     /// Forgets the marks of partitions that this broker no longer has.
     pub(super) fn retain_marks(&self, assigned: &BTreeMap<Name, Assigned>) {
-        let keys: ByPartition<()> = assigned.iter().map(|((_, index), assigned)| ((assigned.topic, *index), ())).collect();
+        let keys: ByPartition<()> = assigned.iter().map(|((_, index), assigned)| ((assigned.topic, *index), ())).collect_by_insert();
         self.online().for_each(|directory| lock(&directory.marks.unopened).retain(|key, _| keys.contains_key(key)));
     }
 

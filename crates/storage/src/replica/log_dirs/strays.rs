@@ -15,6 +15,7 @@ use milena_os::disk::Disk;
 use milena_os::disk::OpenOptions;
 use milena_protocol::batch::split::size_of_next;
 use milena_protocol::batch::{HEADER_SIZE, batches};
+use milena_support::CollectByInsert;
 
 use super::log_directory::{LogDirectories, numbered};
 use super::offline::DirectoryFailed;
@@ -102,7 +103,7 @@ impl LogDirectories {
     pub fn strays(&self, directory: &Path) -> io::Result<BTreeMap<String, u64>> {
         let names = self.disk.read_dir(directory)?.into_iter().filter(|name| name.ends_with("-stray"));
         // An operator may be removing one.
-        Ok(names.filter_map(|name| size_of(&self.disk, &directory.join(&name)).ok().map(|bytes| (name, bytes))).collect())
+        Ok(names.filter_map(|name| size_of(&self.disk, &directory.join(&name)).ok().map(|bytes| (name, bytes))).collect_by_insert())
     }
 
     /// The bytes that truncations have set aside in `directory`.
@@ -121,7 +122,7 @@ impl LogDirectories {
 
     fn remove_deleted_in(&self, directory: &Path, deleted: &BTreeMap<TopicId, String>) -> io::Result<()> {
         let candidates = |(id, name): (&TopicId, &String)| [name.clone(), milena_engine::metadata::second_directory_name(name, *id)];
-        let names: std::collections::BTreeSet<String> = deleted.iter().flat_map(candidates).collect();
+        let names: std::collections::BTreeSet<String> = deleted.iter().flat_map(candidates).collect_by_insert();
         let mut renamed: Vec<PathBuf> = Vec::new();
         for name in self.disk.read_dir(directory)? {
             let folder = directory.join(&name);

@@ -11,6 +11,7 @@ use milena_engine::tier::report::{Report, ReportedBackup, ReportedPartition};
 use milena_engine::tier::{Mode, names};
 use milena_engine::types::{Monotonic, Offset, Timestamp};
 use milena_reports::storage::{TierPartition, TierReport};
+use milena_support::CollectByInsert;
 
 use super::{Policy, Tier, TierError, lock};
 use crate::replica::Replicas;
@@ -164,7 +165,7 @@ impl Tier {
     /// The backup and the partitions for this broker's next report.
     pub(super) fn status_report(&self) -> Report {
         let mut report = Report { backup: *lock(&self.status.backup), ..Report::default() };
-        report.partitions = lock(&self.status.points).iter().map(|(key, point)| (*key, point.reported)).collect();
+        report.partitions = lock(&self.status.points).iter().map(|(key, point)| (*key, point.reported)).collect_by_insert();
         let image = self.node.image();
         for (subject, problem) in lock(&self.status.problems).iter() {
             match (subject, &problem.error) {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use milena_support::{ByInsert, CollectByInsert};
+
 use super::{Moment, Pending, Progress};
 use crate::runtime::usage::hash;
 use crate::task::{Environment, Sent};
@@ -146,7 +148,7 @@ pub(super) fn observed_topics(graph: &Graph) -> Vec<TopicId> {
     let is_tracked = |topic: TopicId| graph.is_tracked(topic);
     let parts = graph.subtopologies.iter();
     let involved = parts.filter(|part| part.sources.iter().any(|(topic, _)| is_tracked(*topic)) || graph.written_by(part).any(is_tracked));
-    Vec::from_iter(BTreeSet::from_iter(involved.flat_map(|part| &part.sources).map(|(topic, _)| *topic)))
+    Vec::from_iter(BTreeSet::by_insert(involved.flat_map(|part| &part.sources).map(|(topic, _)| *topic)))
 }
 
 impl Tracker {
@@ -154,7 +156,7 @@ impl Tracker {
         Self {
             graph: environment.graph.clone(),
             hashes: environment.topics.iter().map(|name| hash(name)).collect(),
-            sources: environment.graph.tracked_topics().map(|topic| (topic, environment.graph.sources_of(topic))).collect(),
+            sources: environment.graph.tracked_topics().map(|topic| (topic, environment.graph.sources_of(topic))).collect_by_insert(),
             idle: millis(environment.config.watermark_idle),
             max_wait: millis(environment.config.watermark_max_wait()),
             inputs: BTreeMap::new(),

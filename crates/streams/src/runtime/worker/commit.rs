@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use milena_client::{CommittedOffset, TopicPartition};
+use milena_support::CollectByInsert;
 use tokio::time::Instant;
 
 use super::{MAX_TRANSACTION_BYTES, POLL_INTERVAL, TIME_SLICE, Worker};
@@ -115,6 +116,6 @@ impl Worker {
         };
         let offsets = Vec::from_iter(self.running.values_mut().flat_map(|active| active.offsets(&complete)));
         let is_needed = has_output || offsets.iter().any(|(_, _, is_new)| *is_new);
-        Ok(is_needed.then(|| offsets.into_iter().map(|(partition, offset, _)| (partition, offset)).collect()))
+        Ok(is_needed.then(|| offsets.into_iter().map(|(partition, offset, _)| (partition, offset)).collect_by_insert()))
     }
 }

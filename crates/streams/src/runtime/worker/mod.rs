@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use milena_client::admin::Admin;
 use milena_client::{Consumer, ConsumerRecord, IsolationLevel, Rebalance, TopicPartition};
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -354,7 +354,7 @@ impl Worker {
             self.purge_at = now + config.purge_interval;
             let partitions = self.running.values().flat_map(ActiveTask::partitions).filter(|(partition, _)| self.is_repartition(partition));
             let mut before =
-                BTreeMap::from_iter(partitions.filter_map(|(partition, committed)| Some((partition.clone(), committed?.offset))));
+                BTreeMap::by_insert(partitions.filter_map(|(partition, committed)| Some((partition.clone(), committed?.offset))));
             before.extend(self.running.values_mut().flat_map(|active| active.retention.take_expired(&active.task)));
             self.purge = (!before.is_empty()).then(|| tokio::spawn(purge(self.admin.clone(), before)));
         }

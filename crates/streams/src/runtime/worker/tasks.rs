@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fjall::Slice;
 use milena_client::{CommittedOffset, Rebalance, RebalanceKind, SeekTo, TopicPartition};
-use milena_support::lock;
+use milena_support::{CollectByInsert, lock};
 use tokio::time::Instant;
 
 use super::Worker;
@@ -137,8 +137,9 @@ impl Worker {
                 }
             }
             let with_offset = |partition: &TopicPartition| (partition.clone(), committed.get(partition).cloned());
-            let inputs = self.assigned.get(&task).map(|partitions| partitions.iter().map(with_offset).collect());
-            let repeats_until = repeats_until.extract_if(.., |partition, _| self.instance.task_of(partition) == Some(task)).collect();
+            let inputs = self.assigned.get(&task).map(|partitions| partitions.iter().map(with_offset).collect_by_insert());
+            let repeats_until =
+                repeats_until.extract_if(.., |partition, _| self.instance.task_of(partition) == Some(task)).collect_by_insert();
             followers.push((task, Follower { lease, changelogs, inputs, repeats_until, retention: Retention::default() }));
         }
         // Registered first, so that a rollback after a failure below stops following them all.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use milena_support::lock;
+use milena_support::{ByInsert, lock};
 use tokio::time::Instant;
 
 use super::Worker;
@@ -49,7 +49,7 @@ impl Worker {
         if !self.instance.watermarks.is_enabled || self.instance.environment.config.exactly_once || Instant::now() < self.announce_at {
             return Ok(());
         }
-        let offsets = Offsets::from_iter(self.running.values_mut().flat_map(ActiveTask::announcements));
+        let offsets = Offsets::by_insert(self.running.values_mut().flat_map(ActiveTask::announcements));
         if !offsets.is_empty() {
             self.send().await?;
             self.writer.flush().await?;

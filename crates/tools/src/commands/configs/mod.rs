@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use milena_client::admin::{Admin, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
 use milena_config::secret::is_secret;
 use milena_operations::changes::options::Alter;
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 
 use self::entity::{Entities, Entity, Kind, Name};
@@ -86,7 +87,8 @@ fn changes(arguments: &Arguments, context: &mut Context) -> Result<Changes> {
     for text in &arguments.add_config {
         added.extend(assignments(text)?);
     }
-    let mut changes: Changes = added.iter().map(|(name, value)| (name.clone(), Some(context.option_value(name, value.trim())))).collect();
+    let mut changes: Changes =
+        added.iter().map(|(name, value)| (name.clone(), Some(context.option_value(name, value.trim())))).collect_by_insert();
     for name in arguments.delete_config.iter().map(|name| name.trim()) {
         if changes.insert(name.to_owned(), None).flatten().is_some() {
             return usage(format!("{name} is both added and deleted"));

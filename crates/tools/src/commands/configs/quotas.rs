@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use milena_client::ErrorKind;
 use milena_client::admin::{Admin, QuotaEntity, QuotaMatch, ScramCredential};
 use milena_operations::changes::quotas::Alter;
+use milena_support::CollectByInsert;
 use serde_json::{Value, json};
 
 use super::Changes;
@@ -29,7 +30,7 @@ pub(super) async fn alter(admin: &Admin, entities: &[Entity], changes: &Changes,
         quotas.insert(name.clone(), value.as_ref().map(number).transpose()?);
     }
     let name = |name: &Name| (*name != Name::Default).then(|| name.text().to_owned());
-    let entity: QuotaEntity = entities.iter().map(|entity| (entity_type(entity.kind), name(&entity.name))).collect();
+    let entity: QuotaEntity = entities.iter().map(|entity| (entity_type(entity.kind), name(&entity.name))).collect_by_insert();
     plans::run(admin, Alter { entity, quotas, seen: None }, context).await
 }
 

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use milena_http::client::Method;
 use milena_operations::changes::connectors::{Config, restore_secrets, review_deletion};
+use milena_support::ByInsert;
 use serde_json::{Value, json};
 
 use self::rest::{Worker, segment};
@@ -220,5 +221,11 @@ pub(crate) fn texts(options: &Value) -> Option<Config> {
         Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
     };
-    options.as_object()?.iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| Some((name.clone(), text(value)?))).collect()
+    options
+        .as_object()?
+        .iter()
+        .filter(|(_, value)| !value.is_null())
+        .map(|(name, value)| Some((name.clone(), text(value)?)))
+        .collect::<Option<Vec<_>>>()
+        .map(ByInsert::by_insert)
 }

@@ -9,6 +9,7 @@ use milena_operations::changes::Review;
 use milena_operations::changes::connectors::{Config, plugins_of, review_options};
 use milena_security::read_file;
 use milena_security::tls::{ClientTls, explanation, pem_certificates, system_certificates};
+use milena_support::CollectByInsert;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
@@ -92,7 +93,7 @@ impl Worker {
     /// Looks for options that the connector would ignore. `stored` is its present configuration, or null.
     pub(crate) fn review(&self, config: &Config, stored: &Value) -> Review {
         let classes = plugins_of(&self.get("/").unwrap_or_default(), config);
-        review_options(config, stored, &classes.into_iter().map(|class| (class, self.definitions(class))).collect())
+        review_options(config, stored, &classes.into_iter().map(|class| (class, self.definitions(class))).collect_by_insert())
     }
 
     /// The definitions of a connector class's options. Null if the plugin is missing, or the worker is older than this route.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use milena_admin::partitions::offline;
 use milena_client::{Consumer, SeekTo, TopicPartition};
+use milena_support::ByInsert;
 use tokio::sync::mpsc;
 
 use super::range::{self, Start};
@@ -40,7 +41,7 @@ impl Follower {
             range::assign(consumer, &led, start, context).await?;
         }
         let (sender, discovered) = mpsc::channel(1);
-        let mut follower = Self { assigned: BTreeSet::from_iter(led), deferred: Vec::new(), started_ms, discovered };
+        let mut follower = Self { assigned: BTreeSet::by_insert(led), deferred: Vec::new(), started_ms, discovered };
         match start {
             Some(Start::At(SeekTo::End)) if !unavailable.is_empty() => {
                 context.warn(format!(

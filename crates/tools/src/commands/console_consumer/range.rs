@@ -8,6 +8,7 @@ use std::time::Duration;
 use milena_admin::partitions::{Offsets, look_up};
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{Consumer, ConsumerRecord, ErrorKind, SeekTo, TopicPartition};
+use milena_support::CollectByInsert;
 
 use crate::context::Context;
 use crate::failure::Result;
@@ -125,7 +126,7 @@ pub(super) async fn assign(
                 }
                 (partition, start)
             };
-            firsts.into_iter().map(nearest).collect()
+            firsts.into_iter().map(nearest).collect_by_insert()
         }
         Some(Start::At(_)) => ends.clone(),
         Some(Start::Time(time)) => at_time(consumer, &ends, time).await?,
@@ -138,7 +139,7 @@ pub(super) async fn assign(
                 }
                 (partition, from.min(end).max(first))
             };
-            let starts = firsts.into_iter().map(nearest).collect();
+            let starts = firsts.into_iter().map(nearest).collect_by_insert();
             ends.values_mut().for_each(|end| *end = to.min(*end));
             starts
         }
@@ -155,7 +156,7 @@ pub(super) async fn assign(
 pub(super) async fn at_time(consumer: &Consumer, ends: &Offsets, time: i64) -> Result<Offsets> {
     let found = consumer.offsets_for_times(ends.keys().map(|partition| (partition.clone(), time))).await?;
     let offset = |partition, end: i64| found.get(partition).and_then(Option::as_ref).map_or(end, |record| record.offset.min(end));
-    Ok(ends.iter().map(|(partition, end)| (partition.clone(), offset(partition, *end))).collect())
+    Ok(ends.iter().map(|(partition, end)| (partition.clone(), offset(partition, *end))).collect_by_insert())
 }
 
 /// The timestamps and offsets of the last records of each partition, newest first.

@@ -10,6 +10,7 @@ use milena_admin::partitions::Offsets;
 use milena_admin::stall::{self, Cause, Observed, Standing};
 use milena_client::admin::{Admin, GroupDescription};
 use milena_operations::dead_letters::is_progress_group;
+use milena_support::{ByInsert, CollectByInsert};
 use tokio::time::Instant;
 
 use super::reset::committed_offsets;
@@ -45,7 +46,7 @@ impl Samples {
         }
         let mut observed = observed(group, lag);
         let latest =
-            || (Instant::now(), Offsets::from_iter(lag.partitions.iter().filter_map(|(it, own)| Some((it.clone(), own.committed?)))));
+            || (Instant::now(), Offsets::by_insert(lag.partitions.iter().filter_map(|(it, own)| Some((it.clone(), own.committed?)))));
         let (taken, first) = self.offsets.get(&group.id).cloned().unwrap_or_else(latest);
         while observed.partitions.values().any(|it| it.is_stuck) {
             let is_last = taken.elapsed() >= SAMPLE_TIME;
@@ -64,7 +65,7 @@ impl Samples {
 /// `is_stuck` marks the partitions that need a second sample.
 fn observed(group: &GroupDescription, lag: &GroupLag) -> Observed {
     let now_ms = now_ms();
-    let owned = BTreeSet::from_iter(group.members.iter().flat_map(|member| &member.assignment));
+    let owned = BTreeSet::by_insert(group.members.iter().flat_map(|member| &member.assignment));
     let standing = |own: &PartitionLag, has_owner: bool| {
         let progress = own.progress();
         let waited_seconds = own.seconds(now_ms).unwrap_or(0.0);
@@ -80,7 +81,12 @@ fn observed(group: &GroupDescription, lag: &GroupLag) -> Observed {
         }
     };
     let partitions = lag.partitions.iter().map(|(partition, own)| (partition.clone(), standing(own, owned.contains(partition))));
-    Observed { state: group.state.clone(), is_empty: group.members.is_empty(), partitions: partitions.collect(), ..Observed::default() }
+    Observed {
+        state: group.state.clone(),
+        is_empty: group.members.is_empty(),
+        partitions: partitions.collect_by_insert(),
+        ..Observed::default()
+    }
 }
 
 pub(super) fn print(group: &GroupDescription, lag: &GroupLag, causes: &[Cause], context: &mut Context) {

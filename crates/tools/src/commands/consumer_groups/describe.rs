@@ -7,6 +7,7 @@ use milena_admin::lag::{GroupLag, survey};
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, GroupDescription, GroupMember, GroupOffset};
 use milena_client::{ErrorCode, TopicPartition};
+use milena_support::{ByInsert, CollectByInsert};
 use serde_json::{Value, json};
 
 use super::causes::{self, Samples};
@@ -149,9 +150,9 @@ async fn measure(
     timing: Option<Duration>,
 ) -> Result<(BTreeMap<TopicPartition, GroupOffset>, GroupLag)> {
     let committed = admin.list_group_offsets(&group.id).await?;
-    let offsets = Offsets::from_iter(committed.iter().map(|(partition, it)| (partition.clone(), it.offset)));
+    let offsets = Offsets::by_insert(committed.iter().map(|(partition, it)| (partition.clone(), it.offset)));
     let assigned = group.members.iter().flat_map(|member| &member.assignment).map(|partition| partition.topic().to_owned());
-    let mut lag = GroupLag::measure(admin, &offsets, assigned.collect()).await?;
+    let mut lag = GroupLag::measure(admin, &offsets, assigned.collect_by_insert()).await?;
     if let Some(limit) = timing {
         lag.add_backlogs(admin, limit).await;
     }

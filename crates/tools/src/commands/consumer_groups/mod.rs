@@ -13,6 +13,7 @@ use milena_admin::partitions::all_partitions;
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, GroupListing, ItemResults};
 use milena_operations::changes::groups;
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::group_type::{self, GroupType};
@@ -139,8 +140,8 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return list(&arguments, &admin, context).await;
     }
     let groups: BTreeSet<String> = match arguments.all_groups {
-        true => consumer_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
-        false => arguments.group.iter().cloned().collect(),
+        true => consumer_groups(&admin, context).await?.into_iter().map(|group| group.id).collect_by_insert(),
+        false => arguments.group.iter().cloned().collect_by_insert(),
     };
     if flags.is_given() {
         return seek::run(&arguments, &flags, &admin, &topics, context).await;
@@ -281,7 +282,7 @@ pub(super) async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicCh
         }
         Err(error) => {
             context.problem(format!("\nError: {}", context.explain(&error)));
-            partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect()
+            partitions.into_iter().map(|partition| (partition, Err(error.clone()))).collect_by_insert()
         }
     };
     rows.extend(results.into_iter().map(|(partition, result)| (partition.topic().to_owned(), Some(partition.partition()), result)));

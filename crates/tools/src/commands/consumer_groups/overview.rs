@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_admin::lag::{GroupLag, PartitionLag, Total};
 use milena_client::admin::GroupDescription;
+use milena_support::ByInsert;
 
 use crate::arguments::{join, plural};
 use crate::context::Context;
@@ -31,7 +32,7 @@ pub(super) fn print(group: &GroupDescription, lag: &GroupLag, context: &mut Cont
         outln!(context, "Lag: {}\n", summary(&known));
     }
     let assignments = group.members.iter().flat_map(|member| member.assignment.iter().map(move |partition| (partition, member)));
-    let owners = BTreeMap::from_iter(assignments);
+    let owners = BTreeMap::by_insert(assignments);
     let mut table = Table::narrow(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "LAG-TIME", "MISSED", "CLIENT", "HOST"])
         .only_if(total.missed > 0, &["MISSED"])
         .only_if(members > 0, &["CLIENT", "HOST"]);

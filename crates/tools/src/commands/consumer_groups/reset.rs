@@ -8,6 +8,7 @@ use milena_admin::offset_reset::{self, Activity, Adjustment, CommitError, GroupK
 use milena_admin::partitions::{Offsets, all_partitions, whole_topics};
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_support::{ByInsert, CollectByInsert};
 use serde_json::json;
 
 use super::{Arguments, TopicChoice};
@@ -161,7 +162,7 @@ impl Scenario {
         }
         let mut offsets = plan(self, admin, group, &Vec::from_iter(topics.iter().map(|topic| (topic.clone(), None))), context).await?;
         let Some(path) = &self.from_file else { return Ok(offsets) };
-        let listed = read_plan(path, &BTreeSet::from([group.to_owned()]))?.remove(group).unwrap_or_default();
+        let listed = read_plan(path, &BTreeSet::by_insert([group.to_owned()]))?.remove(group).unwrap_or_default();
         for (partition, offset) in &mut offsets {
             *offset = *listed.get(partition).ok_or_else(|| files::invalid(path, format!("it has no offset for {partition}")))?;
         }
@@ -350,7 +351,7 @@ async fn plan(scenario: &Scenario, admin: &Admin, group: &str, topics: &[TopicCh
 }
 
 pub(super) async fn committed_offsets(admin: &Admin, group: &str) -> Result<Offsets> {
-    Ok(admin.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect())
+    Ok(admin.list_group_offsets(group).await?.into_iter().map(|(partition, it)| (partition, it.offset)).collect_by_insert())
 }
 
 /// `seek` moves every partition of the group's topics. Kafka's `--all-topics` means only those with a commit.
@@ -419,7 +420,7 @@ pub(crate) fn planned_offsets(group: &str, plan: std::result::Result<Plan, PlanE
     if !late.is_empty() {
         context.warn(format!("no record at or after that time in {}; using the end of the log", join(late, ", ")));
     }
-    Ok(plan.into_iter().map(|(partition, new)| (partition, new.offset)).collect())
+    Ok(plan.into_iter().map(|(partition, new)| (partition, new.offset)).collect_by_insert())
 }
 
 fn read_plan(path: &Path, groups: &BTreeSet<String>) -> Result<BTreeMap<String, Offsets>> {

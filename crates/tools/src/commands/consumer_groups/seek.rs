@@ -10,6 +10,7 @@ use milena_client::TopicPartition;
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_operations::changes;
 use milena_operations::changes::groups::{self, Skip};
+use milena_support::{ByInsert, CollectByInsert};
 use serde_json::json;
 
 use super::{Arguments, TopicChoice, reset};
@@ -67,7 +68,7 @@ pub(super) async fn run(arguments: &Arguments, flags: &Flags, admin: &Admin, top
     let group = &arguments.group[0];
     let is_live = flags.live && is_running(admin, group).await?;
     if !is_live && !flags.skips() {
-        return reset::run(arguments, admin, &BTreeSet::from([group.clone()]), topics, context).await;
+        return reset::run(arguments, admin, &BTreeSet::by_insert([group.clone()]), topics, context).await;
     }
     arguments.reset.warn_of_implicit_dry_run(context);
     let mut pauses = false;
@@ -85,7 +86,7 @@ pub(super) async fn run(arguments: &Arguments, flags: &Flags, admin: &Admin, top
                 return skip_stopped(arguments, admin, skip, committed, context).await;
             }
             live_seek::check_skip(admin, &partition, record, committed.get(&partition).copied()).await.map_err(mismatch)?;
-            Destinations::from([(partition, Destination::Past(record))])
+            Destinations::by_insert([(partition, Destination::Past(record))])
         }
         None => plan(arguments, admin, topics, &committed, context).await?,
     };
@@ -96,9 +97,14 @@ pub(super) async fn run(arguments: &Arguments, flags: &Flags, admin: &Admin, top
         return move_live(admin, &seek, pauses, arguments.output.is_json(), context).await;
     }
     live_seek::check(admin, group, destinations.keys()).await.map_err(failure)?;
-    let positions = Positions::from_iter(committed.iter().map(|(partition, offset)| (partition.clone(), Some(*offset))));
+    let positions = Positions::by_insert(committed.iter().map(|(partition, offset)| (partition.clone(), Some(*offset))));
     let offsets = live_seek::resolve(admin, &destinations, &positions).await.map_err(mismatch)?;
-    reset::print_moves(&BTreeMap::from([(group, offsets)]), &BTreeMap::from([(group, committed)]), arguments.output.is_json(), context);
+    reset::print_moves(
+        &BTreeMap::by_insert([(group, offsets)]),
+        &BTreeMap::by_insert([(group, committed)]),
+        arguments.output.is_json(),
+        context,
+    );
     if pauses {
         context.warn(format!("the seek rebalances the group, and {PAUSE}"));
     }
@@ -108,12 +114,17 @@ pub(super) async fn run(arguments: &Arguments, flags: &Flags, admin: &Admin, top
 
 async fn skip_stopped(arguments: &Arguments, admin: &Admin, skip: Skip, committed: Offsets, context: &mut Context) -> Result<()> {
     let group = &arguments.group[0];
-    let offsets = Offsets::from([(skip.partition.clone(), skip.record.saturating_add(1))]);
+    let offsets = Offsets::by_insert([(skip.partition.clone(), skip.record.saturating_add(1))]);
     let plan = plans::approve(admin, skip, context).await?;
     if arguments.reset.execute {
         plan.perform(admin).await?;
     }
-    reset::print_moves(&BTreeMap::from([(group, offsets)]), &BTreeMap::from([(group, committed)]), arguments.output.is_json(), context);
+    reset::print_moves(
+        &BTreeMap::by_insert([(group, offsets)]),
+        &BTreeMap::by_insert([(group, committed)]),
+        arguments.output.is_json(),
+        context,
+    );
     if arguments.reset.execute {
         plans::conclude(plan.review(), context)
     } else {
@@ -153,7 +164,7 @@ async fn plan(
     let group = &arguments.group[0];
     reset::require_scope(arguments, admin, group, context.mode).await?;
     let target = arguments.reset.target(context.mode)?;
-    let offsets = arguments.reset.offsets(admin, &BTreeSet::from([group.clone()]), group, topics, context).await?;
+    let offsets = arguments.reset.offsets(admin, &BTreeSet::by_insert([group.clone()]), group, topics, context).await?;
     if offsets.is_empty() {
         return rejected(format!("group '{group}' has committed no offset yet that this user may see; name its topics with --topics"));
     }
@@ -165,7 +176,7 @@ async fn plan(
         (Some(Target::Current), Some(_), Some(start)) => Destination::Back { count: 0, log_start: *start },
         _ => Destination::Offset(offset),
     };
-    Ok(offsets.iter().map(|(partition, offset)| (partition.clone(), destination(partition, *offset))).collect())
+    Ok(offsets.iter().map(|(partition, offset)| (partition.clone(), destination(partition, *offset))).collect_by_insert())
 }
 
 async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, context: &mut Context) -> Result<()> {
@@ -207,7 +218,7 @@ async fn move_live(admin: &Admin, seek: &Seek, pauses: bool, is_json: bool, cont
 /// Some clients finish a rebalance while their handler still holds a record, and the coordinator cannot see that.
 fn advise_restart(report: &Report, is_json: bool, context: &mut Context) {
     let receivers = report.partitions.values().filter_map(|own| own.receiver.as_ref());
-    let clients = BTreeSet::from_iter(receivers.map(|member| format!("{} on {}", untrusted_cell(&member.client_id), member.host)));
+    let clients = BTreeSet::by_insert(receivers.map(|member| format!("{} on {}", untrusted_cell(&member.client_id), member.host)));
     let subject = match clients.first() {
         Some(client) if clients.len() == 1 => client,
         Some(_) => "a client",
@@ -224,7 +235,7 @@ fn advise_restart(report: &Report, is_json: bool, context: &mut Context) {
 /// A complete seek has a receiver for each partition that a member subscribes to. Any other topic may have been named by mistake.
 fn warn_of_unread(report: &Report, context: &mut Context) {
     let unread = report.partitions.iter().filter(|(_, own)| own.receiver.is_none()).map(|(partition, _)| partition.topic());
-    for topic in BTreeSet::from_iter(unread) {
+    for topic in BTreeSet::by_insert(unread) {
         context.warn(format!("the offsets of '{topic}' were stored, but no member of the group subscribes to that topic now"));
     }
 }

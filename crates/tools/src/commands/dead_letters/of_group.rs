@@ -12,6 +12,7 @@ use milena_admin::reader::{ReadError, RecordReader};
 use milena_client::admin::{Admin, OffsetSpec};
 use milena_client::{CommittedOffset, Consumer, ConsumerConfig, ConsumerRecord, Producer, ProducerConfig, SeekTo, TopicPartition};
 use milena_operations::dead_letters::ReplayLock;
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::{Arguments, hash_note};
@@ -65,7 +66,7 @@ async fn run_locked(
     let ends = look_up(&admin, &partitions, OffsetSpec::Latest).await?;
     let mut next = look_up(&admin, &partitions, OffsetSpec::Earliest).await?;
     let committed = admin.list_group_offsets(&progress_group(group)).await?.into_iter();
-    let mut stored: Offsets = committed.map(|(partition, committed)| (partition, committed.offset)).collect();
+    let mut stored: Offsets = committed.map(|(partition, committed)| (partition, committed.offset)).collect_by_insert();
     // An offset beyond the end belongs to an earlier topic of this name.
     stored.retain(|partition, offset| ends.get(partition).is_some_and(|end| *offset <= *end));
     if !arguments.from_beginning {
@@ -106,7 +107,7 @@ fn progress_group(group: &str) -> String {
 }
 
 fn furthest(offsets: &Offsets, other: &Offsets) -> Offsets {
-    offsets.iter().map(|(partition, offset)| (partition.clone(), *offset.max(other.get(partition).unwrap_or(offset)))).collect()
+    offsets.iter().map(|(partition, offset)| (partition.clone(), *offset.max(other.get(partition).unwrap_or(offset)))).collect_by_insert()
 }
 
 async fn dead_letter_topic(arguments: &Arguments, group: &str, admin: &Admin) -> Result<String> {

@@ -6,6 +6,7 @@ use milena_admin::dead_letters::PRODUCER_DEFAULTS;
 use milena_client::admin::Admin;
 use milena_client::{ConsumerConfig, Producer, ProducerConfig};
 use milena_operations::dead_letters::{Error, Omitted, Origin, Pending, Replay, Selection, Summary, Target};
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::{Arguments, hash_note};
@@ -97,7 +98,7 @@ impl Run<'_> {
         }
         if let Some(to_topic) = to_topic.as_ref().filter(|_| sources.is_empty()) {
             let target = Target::find(admin, to_topic, topic).await?;
-            return Ok(summary.origins.keys().map(|origin| (origin.clone(), target.clone())).collect());
+            return Ok(summary.origins.keys().map(|origin| (origin.clone(), target.clone())).collect_by_insert());
         }
         for (origin, count) in &summary.origins {
             let count = letters(*count);
@@ -127,7 +128,7 @@ impl Run<'_> {
     }
 
     async fn preview(&mut self, mut pending: Pending, targets: &Targets) -> Result<()> {
-        pending.restart_with(targets.keys().cloned().collect()).await?;
+        pending.restart_with(targets.keys().cloned().collect_by_insert()).await?;
         let mut count = 0;
         while count < self.limit
             && let Some(letter) = pending.peek().await?

@@ -8,6 +8,7 @@ use milena_admin::lag::{GroupLag, Total, survey, topics_of};
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, GroupListing};
 use milena_operations::dead_letters::is_progress_group;
+use milena_support::{ByInsert, CollectByInsert};
 
 use crate::arguments::join;
 use crate::commands::consumer_groups::overview::{known_total, up_to};
@@ -48,7 +49,7 @@ pub(super) async fn measure(admin: &Admin, groups: Vec<GroupListing>, topic: Opt
     let surveyed = survey(admin, &Vec::from_iter(plain.map(|group| group.id.clone())), Some(GROUP_TIMEOUT)).await;
     let lookup = async |group: &GroupListing| match surveyed.get(&group.id) {
         Some((group, lag)) => {
-            let topics = topics_of(group).into_iter().filter(|name| topic.is_none_or(|only| only == name)).collect();
+            let topics = topics_of(group).into_iter().filter(|name| topic.is_none_or(|only| only == name)).collect_by_insert();
             Ok(Reading::new(group.description.members.len(), &lag.of_topics(&topics), topics))
         }
         None => read(admin, group, topic).await,
@@ -92,7 +93,7 @@ async fn read(admin: &Admin, listing: &GroupListing, only: Option<&str>) -> mile
         _ => return Ok(Reading::default()),
     };
     let offsets = admin.list_group_offsets(&listing.id).await?.into_iter().filter(|(partition, _)| is_chosen(partition.topic()));
-    let committed = Offsets::from_iter(offsets.map(|(partition, it)| (partition, it.offset)));
+    let committed = Offsets::by_insert(offsets.map(|(partition, it)| (partition, it.offset)));
     topics.retain(|topic| is_chosen(topic));
     topics.extend(committed.keys().map(|partition| partition.topic().to_owned()));
     let mut lag = GroupLag::measure(admin, &committed, topics.clone()).await?;

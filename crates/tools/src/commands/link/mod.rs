@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use milena_admin::link::verify::Depth;
 use milena_admin::link::{self, FindingKind, LinkError, LinkRequest, LinkStatus, Selection, SourceSettings};
 use milena_client::admin::Admin;
+use milena_support::ByInsert;
 
 use self::create::Creation;
 use self::cutover::{Cutover, Ending};
@@ -217,7 +218,7 @@ pub(crate) async fn run(Arguments { command, connection }: Arguments, context: &
             return report::statuses(context, &links, partitions, &output);
         }
         Command::Promote { cutover, fence_source, accept } => {
-            let ending = Ending::Promote { fence_source, accepted: BTreeSet::from_iter(accept) };
+            let ending = Ending::Promote { fence_source, accepted: BTreeSet::by_insert(accept) };
             return cutover.run(connection.settings(context, &[])?, ending, context).await;
         }
         Command::Failover { cutover } => return cutover.run(connection.settings(context, &[])?, Ending::Failover, context).await,

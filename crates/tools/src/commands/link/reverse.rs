@@ -213,7 +213,7 @@ async fn uncopied_topics(source: &Admin, ended: &LinkStatus) -> Result<Vec<Strin
 /// The link's topics that the source still has. Fails if the new link would find another name taken.
 async fn topics_to_delete(source: &Admin, own: &Admin, ended: &LinkStatus) -> Result<Vec<String>> {
     let names = async |admin: &Admin| -> Result<BTreeSet<String>> {
-        Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect())
+        Ok(admin.list_topics().await?.into_iter().filter(|topic| !topic.internal).map(|topic| topic.name).collect_by_insert())
     };
     let linked = linked_topics(ended)?;
     let filter = filter_of(ended)?;
@@ -251,7 +251,7 @@ pub(super) fn filter_of(link: &LinkStatus) -> Result<TopicFilter> {
 /// The topics of `ended` that the new link will select.
 fn linked_topics(ended: &LinkStatus) -> Result<BTreeSet<String>> {
     let filter = filter_of(ended)?;
-    Ok(ended.partitions.iter().map(|partition| partition.topic.clone()).filter(|name| filter.selects(name)).collect())
+    Ok(ended.partitions.iter().map(|partition| partition.topic.clone()).filter(|name| filter.selects(name)).collect_by_insert())
 }
 
 /// Fails if the source would admit someone whom this cluster refuses. A link that copies ACLs adds the missing denials itself.

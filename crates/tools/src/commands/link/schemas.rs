@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use milena_admin::health::SCHEMAS_TOPIC;
 use milena_admin::link::LinkStatus;
 use milena_client::ConsumerRecord;
+use milena_support::CollectByInsert;
 use serde::Deserialize;
 
 use super::reader::{Reader, read_all};
@@ -57,7 +58,8 @@ pub(super) async fn print_lost(ended: &LinkStatus, own: &Settings, source: &Sett
     let open = ended.losses.iter().flat_map(|losses| &losses.open_transactions).filter(|open| open.topic == SCHEMAS_TOPIC);
     let first_lost = open.map(|open| open.first_offset).fold(copy_end, i64::min);
     let ours = versions(own).await?;
-    let by_id: BTreeMap<(&str, i32), &str> = ours.iter().map(|((subject, _), it)| ((context_of(subject), it.id), &*it.schema)).collect();
+    let by_id: BTreeMap<(&str, i32), &str> =
+        ours.iter().map(|((subject, _), it)| ((context_of(subject), it.id), &*it.schema)).collect_by_insert();
     let mut lines = Vec::new();
     let mut restorable = BTreeSet::new();
     for ((subject, version), theirs) in versions(source).await?.iter().filter(|(_, theirs)| theirs.offset >= first_lost) {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use milena_client::ErrorCode;
 use milena_client::admin::{Admin, ReplicationFactorChange};
 use milena_operations::changes::replicas::Move;
+use milena_support::CollectByInsert;
 
 use super::plan::{self, Moves, Plan};
 use super::{Arguments, throttle};
@@ -20,7 +21,7 @@ pub(super) async fn run(arguments: &Arguments, admin: &Admin, plan: &Plan, conte
     if !ongoing.is_empty() && !arguments.additional {
         return rejected("reassignments are already in progress; add --additional to start more, or to change the throttle");
     }
-    let targets = plan.iter().map(|(partition, placement)| (partition.clone(), placement.replicas.clone())).collect();
+    let targets = plan.iter().map(|(partition, placement)| (partition.clone(), placement.replicas.clone())).collect_by_insert();
     let factor_change =
         if arguments.disallow_replication_factor_change { ReplicationFactorChange::Reject } else { ReplicationFactorChange::Allow };
     let approved = plans::approve(admin, Move { targets, seen: Default::default(), factor_change }, context).await?;

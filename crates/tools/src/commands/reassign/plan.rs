@@ -109,7 +109,7 @@ pub(super) async fn with_directories(admin: &Admin, replicas: Replicas) -> Resul
         let directories = replicas.iter().map(directory).collect();
         (partition, Placement { replicas, directories })
     });
-    Ok(entries.collect())
+    Ok(entries.collect_by_insert())
 }
 
 pub(super) async fn locations(admin: &Admin, broker: i32) -> Result<BTreeMap<TopicPartition, Location>> {

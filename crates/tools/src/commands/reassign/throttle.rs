@@ -14,7 +14,7 @@ use crate::failure::Result;
 
 /// Includes the reassignments in progress, because setting a topic's lists replaces their entries.
 pub(super) fn transfers(ongoing: &BTreeMap<TopicPartition, Reassignment>, current: &Replicas, plan: &Plan) -> Transfers {
-    let mut transfers: Transfers = ongoing.iter().map(|(partition, it)| (partition.clone(), Transfer::in_progress(it))).collect();
+    let mut transfers: Transfers = ongoing.iter().map(|(partition, it)| (partition.clone(), Transfer::in_progress(it))).collect_by_insert();
     for (partition, placement) in plan {
         transfers.entry(partition.clone()).or_insert_with(|| Transfer::from_replicas(&current[partition])).move_to(&placement.replicas);
     }
@@ -26,7 +26,7 @@ pub(super) async fn limit_replication(admin: &Admin, transfers: &Transfers, rate
 }
 
 pub(super) async fn limit_directory_moves(admin: &Admin, moves: &Moves, rate: u64, context: &mut Context) -> Result<()> {
-    report_set(throttle::limit_log_dir_moves(admin, &moves.keys().copied().collect(), rate).await, context)
+    report_set(throttle::limit_log_dir_moves(admin, &moves.keys().copied().collect_by_insert(), rate).await, context)
 }
 
 pub(super) async fn clear(admin: &Admin, plan: &Plan, context: &mut Context) -> Result<()> {

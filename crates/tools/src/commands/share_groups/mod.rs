@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use milena_client::ErrorCode;
 use milena_client::admin::{Admin, GroupListing};
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::consumer_groups::choices;
@@ -94,8 +95,8 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return list(&arguments, &admin, context).await;
     }
     let groups: BTreeSet<String> = match arguments.all_groups {
-        true => share_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
-        false => arguments.group.iter().cloned().collect(),
+        true => share_groups(&admin, context).await?.into_iter().map(|group| group.id).collect_by_insert(),
+        false => arguments.group.iter().cloned().collect_by_insert(),
     };
     let result = if arguments.describe {
         describe::run(&arguments, &admin, &groups, context).await
@@ -104,7 +105,7 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
     } else if arguments.reset_offsets {
         reset::run(&arguments, &admin, &groups, context).await
     } else {
-        delete_offsets(&admin, &arguments.group[0], &arguments.topic.iter().cloned().collect(), context).await
+        delete_offsets(&admin, &arguments.group[0], &arguments.topic.iter().cloned().collect_by_insert(), context).await
     };
     group_type::explain(&result, &admin, &arguments.group, GroupType::Share, context).await;
     result
@@ -181,7 +182,7 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &BTreeSet<String>, c
         Ok(results) => results.into_map(),
         Err(error) => {
             context.problem(format!("\nError: {}", context.explain(&error)));
-            topics.iter().map(|topic| (topic.clone(), Err(error.clone()))).collect()
+            topics.iter().map(|topic| (topic.clone(), Err(error.clone()))).collect_by_insert()
         }
     };
     let mut table = Table::new(&[("TOPIC", 15), ("STATUS", 0)]);

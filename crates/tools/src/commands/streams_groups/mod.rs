@@ -102,8 +102,8 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         return list(&arguments, &admin, context).await;
     }
     let groups: BTreeSet<String> = match arguments.all_groups {
-        true => streams_groups(&admin, context).await?.into_iter().map(|group| group.id).collect(),
-        false => arguments.group.iter().cloned().collect(),
+        true => streams_groups(&admin, context).await?.into_iter().map(|group| group.id).collect_by_insert(),
+        false => arguments.group.iter().cloned().collect_by_insert(),
     };
     if arguments.describe {
         describe::run(&arguments, &admin, &groups, context).await

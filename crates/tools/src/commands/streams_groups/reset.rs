@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::partitions::Offsets;
 use milena_client::admin::{Admin, StreamsGroupDescription};
+use milena_support::CollectByInsert;
 
 use super::{Arguments, committed_inputs, delete_topics, internal_topics, source_topics};
 use crate::arguments::{join, part_was};
@@ -68,6 +69,6 @@ fn topics_to_delete(arguments: &Arguments, group: &StreamsGroupDescription) -> R
     match arguments.delete_internal_topic.iter().find(|topic| !internal.contains(*topic)) {
         Some(other) => rejected(format!("{other} is not an internal topic of group '{}', which has [{}]", group.id, join(&internal, ", "))),
         None if arguments.delete_all_internal_topics => Ok(internal),
-        None => Ok(arguments.delete_internal_topic.iter().cloned().collect()),
+        None => Ok(arguments.delete_internal_topic.iter().cloned().collect_by_insert()),
     }
 }

@@ -7,6 +7,7 @@ use milena_admin::health::SCHEMAS_TOPIC;
 use milena_admin::partitions::Offsets;
 use milena_client::TopicPartition;
 use milena_client::admin::{Admin, ConfigEntry, ConfigResource, ConfigSource, OffsetSpec, PartitionDescription, TopicDescription};
+use milena_support::{ByInsert, CollectByInsert};
 
 use crate::arguments::{join, plural};
 use crate::context::Context;
@@ -138,11 +139,11 @@ fn partitions_of(topics: &[TopicDescription]) -> impl Iterator<Item = (TopicPart
 impl Usage {
     async fn measure(admin: &Admin, topics: &[TopicDescription]) -> Self {
         let mut usage = Self::default();
-        let leaders = BTreeMap::from_iter(partitions_of(topics).filter_map(|(partition, leader)| Some((partition, leader?))));
+        let leaders = BTreeMap::by_insert(partitions_of(topics).filter_map(|(partition, leader)| Some((partition, leader?))));
         let led = Vec::from_iter(leaders.keys().cloned());
         usage.starts = usage.offsets(admin, &led, OffsetSpec::Earliest).await;
         usage.ends = usage.offsets(admin, &led, OffsetSpec::Latest).await;
-        for broker in BTreeSet::from_iter(leaders.values().copied()) {
+        for broker in BTreeSet::by_insert(leaders.values().copied()) {
             let directories = usage.in_time("sizes", admin.describe_log_dirs(broker)).await;
             let replicas = directories.into_iter().flatten().flat_map(|directory| directory.replicas);
             usage.sizes.extend(replicas.filter(|it| leaders.get(&it.partition) == Some(&broker)).map(|it| (it.partition, it.size)));
@@ -181,7 +182,7 @@ impl Usage {
 
     async fn offsets(&mut self, admin: &Admin, partitions: &[TopicPartition], spec: OffsetSpec) -> Offsets {
         let listed = self.in_time("offsets", admin.list_offsets(partitions, spec)).await.into_iter().flatten();
-        listed.filter_map(|(partition, listed)| Some((partition, listed.ok()??.offset))).collect()
+        listed.filter_map(|(partition, listed)| Some((partition, listed.ok()??.offset))).collect_by_insert()
     }
 
     async fn in_time<T>(&mut self, figures: &str, lookup: impl Future<Output = milena_client::Result<T>>) -> Option<T> {

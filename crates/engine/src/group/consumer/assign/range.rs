@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use milena_support::CollectByInsert;
+
 use super::{Spec, Subscriber};
 use crate::group::MemberId;
 use crate::group::consumer::member::Assignment;
 use crate::types::PartitionIndex;
 
 pub(in crate::group::consumer) fn assign(spec: &Spec) -> BTreeMap<MemberId, Assignment> {
-    let mut targets: BTreeMap<MemberId, Assignment> = spec.members.keys().map(|id| (id.clone(), Assignment::new())).collect();
+    let mut targets: BTreeMap<MemberId, Assignment> = spec.members.keys().map(|id| (id.clone(), Assignment::new())).collect_by_insert();
     let mut order: Vec<(&MemberId, &Subscriber)> = spec.members.iter().collect();
     // Static members first: they keep their runs whatever id their next life has.
     order.sort_by_key(|(id, member)| (member.instance.is_none(), member.instance.clone(), (*id).clone()));
@@ -23,7 +25,7 @@ pub(in crate::group::consumer) fn assign(spec: &Spec) -> BTreeMap<MemberId, Assi
             if run > 0
                 && let Some(target) = targets.get_mut(reader)
             {
-                target.insert(*topic, (next..next + run).map(PartitionIndex).collect());
+                target.insert(*topic, (next..next + run).map(PartitionIndex).collect_by_insert());
             }
             next += run;
         }

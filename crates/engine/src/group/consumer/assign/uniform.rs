@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use milena_support::CollectByInsert;
+
 use super::Spec;
 use crate::group::MemberId;
 use crate::group::consumer::member::Assignment;
@@ -15,7 +17,7 @@ pub(in crate::group::consumer) fn assign(spec: &Spec) -> BTreeMap<MemberId, Assi
     let mut subscriptions = spec.members.values().map(|member| &member.subscribed);
     let same = subscriptions.next().is_none_or(|first| subscriptions.all(|other| other == first));
     let dealt = if same { homogeneous(spec) } else { heterogeneous(spec) };
-    let mut targets: BTreeMap<MemberId, Assignment> = spec.members.keys().map(|id| (id.clone(), Assignment::new())).collect();
+    let mut targets: BTreeMap<MemberId, Assignment> = spec.members.keys().map(|id| (id.clone(), Assignment::new())).collect_by_insert();
     for (member, partitions) in dealt {
         let target = targets.entry(member.clone()).or_default();
         for (topic, partition) in partitions {
@@ -29,7 +31,7 @@ type Partition = (TopicId, PartitionIndex);
 type Dealt<'a> = BTreeMap<&'a MemberId, BTreeSet<Partition>>;
 
 fn everything(spec: &Spec) -> BTreeSet<Partition> {
-    spec.topics.iter().flat_map(|(topic, count)| (0..*count).map(move |index| (*topic, PartitionIndex(index)))).collect()
+    spec.topics.iter().flat_map(|(topic, count)| (0..*count).map(move |index| (*topic, PartitionIndex(index)))).collect_by_insert()
 }
 
 /// What `members` may keep of their former targets: what exists, what they read, and each partition once.
@@ -83,7 +85,7 @@ fn heterogeneous(spec: &Spec) -> Dealt<'_> {
     for of_topic in rest.chunk_by(|one, next| one.0 == next.0) {
         let readers = of_topic.first().and_then(|(topic, _)| readers.get(topic)).into_iter().flatten();
         // The first gets the next partition. Looked at for each partition, thousands of readers would take seconds.
-        let mut by_load: BTreeSet<(usize, &MemberId)> = readers.map(|reader| (load(&dealt, reader), *reader)).collect();
+        let mut by_load: BTreeSet<(usize, &MemberId)> = readers.map(|reader| (load(&dealt, reader), *reader)).collect_by_insert();
         for partition in of_topic {
             let Some((load, reader)) = by_load.pop_first() else { break };
             dealt.entry(reader).or_default().insert(*partition);

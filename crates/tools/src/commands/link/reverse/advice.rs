@@ -7,6 +7,7 @@ use milena_admin::link::LinkStatus;
 use milena_admin::partitions::Offsets;
 use milena_client::TopicPartition;
 use milena_client::admin::Admin;
+use milena_support::CollectByInsert;
 
 use super::filter_of;
 use crate::arguments::join;
@@ -65,5 +66,9 @@ async fn stored_bytes(own: &Admin, ended: &LinkStatus) -> Option<u64> {
 
 async fn replica_counts(admin: &Admin, topics: &[String]) -> Option<BTreeMap<String, usize>> {
     let described = admin.describe_topics(topics).await.ok()?.into_iter();
-    Some(described.filter_map(|(name, topic)| Some((name, topic.ok()?.partitions.iter().map(|it| it.replicas.len()).min()?))).collect())
+    Some(
+        described
+            .filter_map(|(name, topic)| Some((name, topic.ok()?.partitions.iter().map(|it| it.replicas.len()).min()?)))
+            .collect_by_insert(),
+    )
 }

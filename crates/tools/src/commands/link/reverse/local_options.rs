@@ -10,6 +10,7 @@ use milena_admin::deleted;
 use milena_admin::link::{LinkStatus, is_local_option};
 use milena_client::admin::{Admin, ConfigChange, ConfigResource, ConfigSource, NewTopic};
 use milena_client::{ConsumerRecord, ErrorCode, Producer, ProducerRecord};
+use milena_support::CollectByInsert;
 
 use super::obstacles::Described;
 use crate::arguments::join;
@@ -49,7 +50,7 @@ impl LocalOptions {
         let is_kept = |name: &str| is_local_option(name) && !name.ends_with(".throttled.replicas");
         for (topic, entries) in topics {
             let kept = entries.iter().filter(|entry| entry.source == ConfigSource::Topic && is_kept(&entry.name));
-            let options: Options = kept.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect();
+            let options: Options = kept.filter_map(|entry| Some((entry.name.clone(), entry.value.clone()?))).collect_by_insert();
             if !options.is_empty() || self.by_topic.contains_key(topic) {
                 self.by_topic.insert(topic.clone(), options);
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, GroupListing};
 use milena_client::{CommittedOffset, ErrorCode, TopicPartition};
+use milena_support::CollectByInsert;
 
 use super::tail::Tallies;
 use crate::context::Context;
@@ -54,7 +55,7 @@ impl Group {
             return Ok(());
         }
         let committed = if is_share(&self.listed) {
-            source.try_alter_share_group_offsets(id, &translated.into_iter().map(|(key, it)| (key, it.offset)).collect()).await
+            source.try_alter_share_group_offsets(id, &translated.into_iter().map(|(key, it)| (key, it.offset)).collect_by_insert()).await
         } else {
             source.try_commit_group_offsets(id, &translated).await
         };

@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use milena_admin::link::LinkStatus;
 use milena_admin::partitions::Offsets;
 use milena_client::Producer;
+use milena_support::ByInsert;
 
 use self::appender::OTHER_WRITER;
 use self::groups::{Group, Positions};
@@ -64,7 +65,7 @@ struct Plan {
 
 impl Plan {
     fn groups(&self) -> String {
-        count(BTreeSet::from_iter(self.scope.groups.iter().chain(&self.others.groups_ahead).map(|group| &group.listed.id)).len(), "group")
+        count(BTreeSet::by_insert(self.scope.groups.iter().chain(&self.others.groups_ahead).map(|group| &group.listed.id)).len(), "group")
     }
 }
 

@@ -8,7 +8,7 @@ use milena_admin::link::verify::{covers, fence};
 use milena_client::ErrorCode;
 use milena_client::admin::AclOperation::{self, All, Alter, Create, Read, Write};
 use milena_client::admin::{Acl, AclFilter, AclPermissionType, AclResourceType, Admin};
-use milena_support::CollectByInsert;
+use milena_support::{ByInsert, CollectByInsert};
 use regex::Regex;
 
 use super::groups::Group;
@@ -83,7 +83,7 @@ impl Permissions {
     /// The fence denies Write to everyone, so only the other ACLs show whether the user will have it.
     fn require_behind_fence(&mut self, topic: &str, principal: Option<&str>, acls: &[Acl]) {
         self.fenced_targets.push(topic.to_owned());
-        let only = BTreeSet::from([topic.to_owned()]);
+        let only = BTreeSet::by_insert([topic.to_owned()]);
         let applies = |acl: &&Acl| acl.resource.kind == AclResourceType::Topic && covers(&acl.resource, &only) && **acl != fence(topic);
         let grants = |acl: &Acl| {
             let is_user = acl.principal == "User:*" || principal.is_none_or(|principal| acl.principal == principal);

@@ -65,7 +65,7 @@ impl Side {
 
     pub(super) async fn topics(&self) -> Result<TopicIds> {
         let listed = self.admin.list_topics().await?.into_iter();
-        Ok(listed.filter(|topic| !topic.internal && topic.name != progress::TOPIC).map(|topic| (topic.name, topic.id)).collect())
+        Ok(listed.filter(|topic| !topic.internal && topic.name != progress::TOPIC).map(|topic| (topic.name, topic.id)).collect_by_insert())
     }
 
     async fn compacted(&self, topics: &[String]) -> Result<BTreeSet<String>> {
@@ -122,7 +122,7 @@ impl Scope {
         source_ids.extend(source.topics().await?);
         let source_ends = source.ends(&self.topics).await?;
         let linked = ended.partitions.iter().filter_map(|it| Some((TopicPartition::new(&it.topic, it.partition), it.copy_end?)));
-        let (link_ends, mut tails) = (linked.collect::<Offsets>(), Vec::new());
+        let (link_ends, mut tails) = (linked.collect_by_insert::<Offsets>(), Vec::new());
         for (partition, &end) in &self.ends {
             let (base, source_end) = (link_ends.get(partition).copied().unwrap_or(0), source_ends.get(partition).copied().unwrap_or(0));
             if ended.partitions.iter().any(|row| row.is_recreated && row.topic == partition.topic()) {
@@ -138,7 +138,7 @@ impl Scope {
                      copy the topic with `milena connect-mirror-maker`"
                 ));
             }
-            let positions = self.groups.iter().filter_map(|group| Some(group.positions.get(partition)?.offset)).collect();
+            let positions = self.groups.iter().filter_map(|group| Some(group.positions.get(partition)?.offset)).collect_by_insert();
             let is_compacted = self.compacted.contains(partition.topic());
             // A topic that is created again in either cluster, or a second migration, starts without progress.
             let [own_id, source_id] = [&self.ids, &source_ids].map(|ids| ids.get(partition.topic()).copied().unwrap_or_default());
@@ -180,7 +180,7 @@ pub(super) async fn trimmed_topics<'a>(own: &Side, tails: &'a [Tail]) -> Result<
     let partitions = Vec::from_iter(tails.iter().map(|tail| tail.partition.clone()));
     let starts = look_up(&own.admin, &partitions, OffsetSpec::Earliest).await?;
     let trimmed = tails.into_iter().filter(|tail| starts.get(&tail.partition).is_some_and(|start| tail.unrecorded().own.start < *start));
-    Ok(trimmed.map(|tail| tail.partition.topic()).collect())
+    Ok(trimmed.map(|tail| tail.partition.topic()).collect_by_insert())
 }
 
 /// Creates the topics and partitions that were added here, and returns the new topics.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_admin::health::SCHEMAS_TOPIC;
 use milena_client::TopicPartition;
+use milena_support::ByInsert;
 
 use super::Plan;
 use super::groups::Group;
@@ -41,7 +42,7 @@ pub(super) async fn print(plan: &Plan, compared: &Tallies, flags: &Flags, contex
         Vec::new()
     });
     print_readers(&affected, &plan.scope.groups, &in_source, flags, context);
-    let compacted = BTreeSet::from_iter(affected.iter().filter(|(tail, _)| tail.is_compacted).map(|(tail, _)| tail.partition.topic()));
+    let compacted = BTreeSet::by_insert(affected.iter().filter(|(tail, _)| tail.is_compacted).map(|(tail, _)| tail.partition.topic()));
     if !compacted.is_empty() {
         context.warn(format_args!(
             "in these compacted topics, such a record remains the last value of its key unless an appended record replaces it: {}",

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use milena_admin::partitions::Offsets;
+use milena_support::ByInsert;
 
 use super::pass::Pass;
 use super::tail::{Tail, Tallies, Tally, length};
@@ -91,7 +92,7 @@ pub(super) fn omissions(context: &mut Context, trimmed: &BTreeSet<&str>, left_be
 
 pub(super) fn shifted_offsets(context: &mut Context, tails: &[Tail], tallies: &Tallies) {
     let shifted = tails.iter().filter(|tail| tail.is_shifted(&tallies[&tail.partition]));
-    let topics = BTreeSet::from_iter(shifted.map(|tail| tail.partition.topic()));
+    let topics = BTreeSet::by_insert(shifted.map(|tail| tail.partition.topic()));
     if !topics.is_empty() {
         outln!(context, "\nThe new records of these topics have other offsets in the source: {}", join(topics, ", "));
         outln!(context, "The groups' offsets are translated. Before other readers of these topics start:");

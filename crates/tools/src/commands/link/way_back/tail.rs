@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
 use milena_client::TopicPartition;
+use milena_support::CollectByInsert;
 
 use super::matching::{self, Appended, Entry};
 use super::progress::{Progress, Stage};
@@ -161,7 +162,11 @@ impl Tail {
             accepted: self.earlier.accepted.clone(),
             completed_at: self.earlier.completed_at(),
             has_moved: self.earlier.own_end > self.own.start && !self.earlier.keeps_offsets,
-            unread_from: self.positions.iter().map(|&position| (position, self.known_translation(position).unwrap_or(i64::MAX))).collect(),
+            unread_from: self
+                .positions
+                .iter()
+                .map(|&position| (position, self.known_translation(position).unwrap_or(i64::MAX)))
+                .collect_by_insert(),
             ..Tally::default()
         };
         for (own_offset, their_offset) in matching::pair(&seen.recorded_own, &seen.recorded_theirs, |it| self.earlier.has_appended(it)) {
@@ -200,7 +205,11 @@ impl Tail {
             source_end: tally.source_end,
             accepted: tally.accepted.clone(),
             keeps_offsets: !tally.has_moved && own_end == tally.source_end,
-            translated: self.positions.range(..own_end).filter_map(|&position| Some((position, tally.translate(position)?))).collect(),
+            translated: self
+                .positions
+                .range(..own_end)
+                .filter_map(|&position| Some((position, tally.translate(position)?)))
+                .collect_by_insert(),
             stage: Some(stage),
             completed_at: tally.completed_at.or((stage == Stage::Complete).then_some(tally.source_end)),
         }

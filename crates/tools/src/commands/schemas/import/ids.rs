@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use milena_schema::ErrorKind;
 use milena_schema::client::{Method, RegistryClient};
+use milena_support::ByInsert;
 use serde_json::json;
 
 use super::super::{items, text};
@@ -40,7 +41,7 @@ impl UsedIds {
 
 /// Covers every context of the source, including those without versions. Fails if one has schemas that the source did not list.
 pub(super) fn survey(source: &RegistryClient, versions: &Versions) -> Result<ByContext> {
-    let mut contexts = ByContext::from([(String::new(), UsedIds::default())]);
+    let mut contexts = ByContext::by_insert([(String::new(), UsedIds::default())]);
     match source.request(Method::GET, &["contexts"], &[], None) {
         Ok(names) => {
             let named = items(&names).iter().map(text).filter(|name| !["", ".", ".__GLOBAL"].contains(name));

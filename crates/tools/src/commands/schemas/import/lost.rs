@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use milena_schema::client::{Method, RegistryClient};
+use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::{Arguments, Place, Version, Versions, context_of, place_of, post, references_first, text};
@@ -31,7 +32,7 @@ pub(super) fn restore(
     }
     let additions = plan(&arguments.ids, wanted, present)?;
     if !arguments.dry_run && !additions.is_empty() {
-        let subjects: BTreeSet<&str> = additions.iter().map(|addition| addition.place.0.as_str()).collect();
+        let subjects: BTreeSet<&str> = additions.iter().map(|addition| addition.place.0.as_str()).collect_by_insert();
         let modes = subjects.into_iter().map(|subject| Ok((subject, own_mode(target, subject)?))).collect::<Result<Vec<_>>>()?;
         let stored = modes.iter().try_for_each(|(subject, _)| set_mode(target, subject, Some("IMPORT")));
         let stored = stored.and_then(|()| store(target, &additions, context));

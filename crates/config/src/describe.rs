@@ -3,7 +3,7 @@
 //! A value's source is that of the strongest level under its own name. So a topic's `retention.ms` that comes of
 //! `log.retention.hours` is told as a default, without synonyms: that is what Kafka tells, and tools compare.
 //!
-//! Not here: the wire (`broker/api/describe_configs`), loggers (they are no options).
+//! Not here: the wire (`requests/api/describe_configs`), loggers (they are no options).
 
 use crate::dynamic::{Level, Levels, base_row, kind_without_row, names_of};
 use crate::option::{Kind, OptionRow, Update};

@@ -2,7 +2,7 @@
 //!
 //! A super user may do everything. For any other client, this module finds the ACLs of the resource, and `config/acl/decision` decides.
 //!
-//! Deliberately not here: which operation an API needs, and logging (`broker/api/access`).
+//! Deliberately not here: which operation an API needs, and logging (`requests/api/access`).
 //!
 //! Source: KIP-11, KIP-290, KIP-679, KIP-801, KIP-1276; semantics rule 68.
 

@@ -1,6 +1,6 @@
 //! Client quotas: which limit applies to a client, and a token bucket that turns usage into throttle times.
 //!
-//! Deliberately not here: how limits are stored (`metadata/quotas`), and what is charged and who waits (`broker/api/quotas`).
+//! Deliberately not here: how limits are stored (`metadata/quotas`), and what is charged and who waits (`requests/api/quotas`).
 //!
 //! Source: KIP-13, KIP-55, KIP-124, KIP-599, KIP-612; semantics rules 5, 72-74.
 

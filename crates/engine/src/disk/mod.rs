@@ -15,7 +15,7 @@
 //!
 //! No decision here affects durability, so a wrong estimate only costs time.
 //!
-//! Not here: waiting and I/O (`broker/runtime/disk_turns`), and the choice between the journal and an fsync (`journal/route`).
+//! Not here: waiting and I/O (`node/runtime/disk_turns`), and the choice between the journal and an fsync (`journal/route`).
 //!
 //! Reading order: this file, `turns`, `load`, `window`, `meter`, `writers`, `backlog`. `model` runs them against simulated disks, and
 //! `classes` against the appends of a replica.

@@ -4,7 +4,7 @@
 //! `replay` alone changes what was recorded, and the same records in the same order give the same recorded state. What is not recorded
 //! (who waits, who was heard when, a rebalance under way) is soft: it is lost with the machine, and members rejoin as they do in Kafka.
 //!
-//! Deliberately not here: which partition a group belongs to and who leads it (`broker/coordinator`), whether a topic exists or a
+//! Deliberately not here: which partition a group belongs to and who leads it (`crates/coordinator`), whether a topic exists or a
 //! principal may (the API files).
 //!
 //! Invariants, cited by assertions and tests:

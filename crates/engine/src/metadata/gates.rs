@@ -3,7 +3,7 @@
 //! Each such feature is a row of [`GATES`], whose level is finalized at its first use. It gets these protections:
 //! - If the previous release lacks it, the controller refuses its first use until every broker and every voter is known to have it.
 //! - While it is in use, the controller refuses a broker or a new voter without it.
-//! - Each node lists it in `meta.properties`, and a release refuses a list with a feature that it lacks (`broker/startup/barrier`). This
+//! - Each node lists it in `meta.properties`, and a release refuses a list with a feature that it lacks (`control/startup/barrier`). This
 //!   covers the nodes that no controller checks: a single node, and the active controller itself.
 
 use std::collections::BTreeMap;

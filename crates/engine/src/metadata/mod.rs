@@ -4,7 +4,7 @@
 //! cannot fail. The controller's shell replays what it has proposed at once, so this machine runs ahead of the image that the
 //! other rooms read: that one is applied entry by entry as they are committed.
 //!
-//! Deliberately not here: consensus and the bytes of the log (`broker/controller`), who waits on which connection, applying
+//! Deliberately not here: consensus and the bytes of the log (`control/controller`), who waits on which connection, applying
 //! ACLs (`crate::authorizer`). Broker sessions, timers and reported log positions are soft state, which a new controller rebuilds from heartbeats.
 //!
 //! Invariants, cited by assertions and tests:

@@ -1,6 +1,6 @@
 //! One replica of a partition: its role, the high watermark, the ISR, what a reader may see, and fetch sessions.
 //!
-//! Not here: where bytes are stored (`engine/log`), elections (`engine/metadata`), and connections (`broker/network`).
+//! Not here: where bytes are stored (`engine/log`), elections (`engine/metadata`), and connections (`crates/network`).
 //!
 //! Invariants, cited by assertions and tests:
 //! - R1: log start ≤ high watermark ≤ log end.

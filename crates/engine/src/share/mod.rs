@@ -3,7 +3,7 @@
 //! A [`SharePartition`] lives on the partition's leader. It locks records for members and turns acknowledgements into changes. A
 //! [`StateShard`] is the replicated state machine of one partition of `__share_group_state`, and stores those changes.
 //!
-//! Deliberately not here: membership and assignment (`group/share`), sessions and I/O (`broker/coordinator/queues`).
+//! Deliberately not here: membership and assignment (`group/share`), sessions and I/O (`coordinator/queues`).
 //!
 //! Invariants
 //! - Q1: an unfinished record that has been scanned is in exactly one place: ready, locked, delayed, behind its key, in a change that is

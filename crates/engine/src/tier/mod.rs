@@ -3,7 +3,7 @@
 //! A [`Log`](crate::log::Log) holds only the local records. The partition starts earlier if its [`TierStart`] says so. The leader uploads
 //! *tier segments*, and lists them in a numbered [`Manifest`].
 //!
-//! Not here: requests to the store (`broker/replica/tier`), and the order of the steps (`broker/maintenance/tiering`).
+//! Not here: requests to the store (`storage/replica/tier`), and the order of the steps (`storage/maintenance/tiering`).
 //!
 //! Invariants
 //! - T1: only records below the last stable offset are uploaded, with every aborted transaction that overlaps them.

@@ -8,7 +8,7 @@
 //!                   └─abort, timeout, fencing─► PrepareAbort ──markers──► CompleteAbort
 //! ```
 //!
-//! Not here: sending markers and verifying partitions (`broker/coordinator`), a partition's own checks (`log/transactions`), and
+//! Not here: sending markers and verifying partitions (`crates/coordinator`), a partition's own checks (`log/transactions`), and
 //! two-phase commit (KIP-939).
 //!
 //! Invariants:

@@ -5,7 +5,7 @@
 //!                            └─────► FailingOver ──► FailedOver
 //! ```
 //!
-//! Not here: talking to the source (`broker/link`), the driver's decisions (`link`), and a copy's own decisions (`replica/link`).
+//! Not here: talking to the source (`crates/link`), the driver's decisions (`link`), and a copy's own decisions (`replica/link`).
 //!
 //! Invariants:
 //! - K1: a linked topic is created and marked as linked in one entry, so no client can write to it.

@@ -12,7 +12,10 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use milena_config::describe::{Entry, Source};
 use milena_config::dynamic::Operation;
+use milena_protocol::ErrorCode;
 use milena_support::{ByInsert, lock};
+
+use crate::runtime::refusal::Refusal;
 
 /// Everything that has no level of its own follows it.
 const ROOT: &str = "root";
@@ -103,6 +106,16 @@ pub enum LoggerError {
     Root,
     #[error("a log level is not a list: loggers support only SET and DELETE")]
     NoList,
+}
+
+impl From<LoggerError> for Refusal {
+    fn from(error: LoggerError) -> Self {
+        let code = match error {
+            LoggerError::Unknown { .. } | LoggerError::Level { .. } => ErrorCode::InvalidConfig,
+            LoggerError::Root | LoggerError::NoList => ErrorCode::InvalidRequest,
+        };
+        Self::because(code, &error)
+    }
 }
 
 /// Why a value of `log.level` is none.

@@ -12,7 +12,6 @@ use milena_engine::metadata::{AlterConfigsError, AlterQuotasError};
 use milena_protocol::ErrorCode;
 
 use super::Refusal;
-use crate::observability::loggers::LoggerError;
 
 impl From<AlterConfigsError> for Refusal {
     fn from(error: AlterConfigsError) -> Self {
@@ -76,16 +75,6 @@ impl From<AlterQuotasError> for Refusal {
             | AlterQuotasError::Twice { .. }
             | AlterQuotasError::TooLong { .. } => Self::because(ErrorCode::InvalidRequest, &error),
         }
-    }
-}
-
-impl From<LoggerError> for Refusal {
-    fn from(error: LoggerError) -> Self {
-        let code = match error {
-            LoggerError::Unknown { .. } | LoggerError::Level { .. } => ErrorCode::InvalidConfig,
-            LoggerError::Root | LoggerError::NoList => ErrorCode::InvalidRequest,
-        };
-        Self::because(code, &error)
     }
 }
 

@@ -63,6 +63,7 @@ use std::time::Duration;
 use milena_config::BrokerConfig;
 use milena_engine::metadata::{Options, Reply, Request, VoterFeatures};
 use milena_engine::types::{BrokerId, Offset, TopicId};
+use milena_node::runtime::Compiled;
 use milena_node::runtime::image::Published;
 use milena_node::runtime::peer::{Address, Peer};
 use milena_node::runtime::resolver::Resolver;
@@ -248,7 +249,12 @@ impl Controller {
     }
 
     /// As [`Controller::ask`], for a heartbeat that carries observations.
-    pub(crate) async fn ask_with(&self, request: Request, observed: Observations) -> Result<Reply, ControllerError> {
+    #[inline(never)]
+    pub(crate) fn ask_with(&self, request: Request, observed: Observations) -> Compiled<'_, Result<Reply, ControllerError>> {
+        Box::pin(self.send_and_wait(request, observed))
+    }
+
+    async fn send_and_wait(&self, request: Request, observed: Observations) -> Result<Reply, ControllerError> {
         let (answer, answered) = oneshot::channel();
         let voters = self.voters_for(&request).await;
         self.requests.send(Ask::Decide(request, observed, voters, answer)).await.map_err(|_| ControllerError::NotController)?;

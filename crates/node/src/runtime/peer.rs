@@ -19,6 +19,7 @@ use milena_protocol::{EncodeError, Encoder};
 use self::identity::Identity;
 pub use self::idle::{Idle, IdlePeers};
 pub use self::pipelined::Pipelined;
+use super::Compiled;
 use super::dial::{LastAddresses, dial};
 use super::resolver::{Resolver, is_name};
 use super::security::Dialer;
@@ -145,15 +146,16 @@ impl Peer {
     /// Connects and logs in now, for a caller that must tell that step from the wait for a response.
     pub(crate) async fn open(&mut self, timeout: Duration) -> Result<(), PeerError> {
         let clock = self.dialer.os().clock.clone();
-        let stream = clock.timeout(timeout, Box::pin(self.log_in(None))).await;
+        let stream = clock.timeout(timeout, self.log_in(None)).await;
         let stream = stream.unwrap_or_else(|| Err(self.resolver.timed_out(&self.address.host, timeout)));
         self.stream = Some(stream.inspect_err(|error| self.dialer.report(&self.address, error)).map_err(PeerError::Connect)?);
         Ok(())
     }
 
     /// The IP address at which the expected node responds. It does not log in.
-    pub async fn locate(&self) -> io::Result<SocketAddr> {
-        self.connect().await?.stream.peer_addr()
+    #[inline(never)]
+    pub fn locate(&self) -> Compiled<'_, io::Result<SocketAddr>> {
+        Box::pin(async { self.connect().await?.stream.peer_addr() })
     }
 
     /// Sends `request` and waits for its response. `timeout` includes connecting. Cancel-safe: a dropped call closes the connection.
@@ -192,7 +194,7 @@ impl Peer {
         let mut stream = match self.stream.take() {
             Some(stream) if self.renew_at.is_none_or(|at| self.dialer.os().clock.monotonic() < at) => stream,
             open => {
-                let stream = Box::pin(self.log_in(open)).await;
+                let stream = self.log_in(open).await;
                 stream.inspect_err(|error| self.dialer.report(&self.address, error)).map_err(PeerError::Connect)?
             }
         };
@@ -214,7 +216,12 @@ impl Peer {
     }
 
     /// Authenticates on `open`, or on a new connection.
-    async fn log_in(&mut self, open: Option<Transport>) -> io::Result<Transport> {
+    #[inline(never)]
+    fn log_in(&mut self, open: Option<Transport>) -> Compiled<'_, io::Result<Transport>> {
+        Box::pin(self.connect_and_log_in(open))
+    }
+
+    async fn connect_and_log_in(&mut self, open: Option<Transport>) -> io::Result<Transport> {
         let mut stream = match open {
             Some(stream) => stream,
             None => {

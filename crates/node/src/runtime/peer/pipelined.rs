@@ -62,7 +62,7 @@ impl Pipelined {
     pub async fn log_in(mut self, timeout: Duration) -> Result<Self, PeerError> {
         assert!(self.in_flight.is_empty(), "a login's frames would mix with responses");
         let clock = self.peer.dialer.os().clock.clone();
-        let stream = clock.timeout(timeout, Box::pin(self.peer.log_in(Some(self.stream)))).await.ok_or(PeerError::TimedOut(timeout))?;
+        let stream = clock.timeout(timeout, self.peer.log_in(Some(self.stream))).await.ok_or(PeerError::TimedOut(timeout))?;
         self.stream = stream.inspect_err(|error| self.peer.dialer.report(&self.peer.address, error)).map_err(PeerError::Connect)?;
         Ok(self)
     }

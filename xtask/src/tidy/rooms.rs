@@ -60,20 +60,9 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-reports", &["milena-client", "milena-config", "milena-protocol"]),
     ("milena-admin", &["milena-reports", "milena-client", "milena-config", "milena-protocol"]),
     ("milena-operations", &["milena-admin", "milena-engine", "milena-fields", "milena-client", "milena-config"]),
-    (
-        "milena-tools",
-        &[
-            "milena-operations",
-            "milena-fields",
-            "milena-schema",
-            "milena-admin",
-            "milena-http",
-            "milena-client",
-            "milena-security",
-            "milena-protocol",
-            "milena-config",
-        ],
-    ),
+    ("milena-tool-base", TOOLS),
+    ("milena-record-tools", TOOLS),
+    ("milena-tools", TOOLS),
     ("milena-streams", LIBRARIES),
     ("milena-connect-api", &["milena-client", "milena-config"]),
     ("milena-connect-database", &["milena-client", "milena-connect-api", "milena-security"]),
@@ -118,6 +107,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+const TOOLS: &[&str] = &[
+    "milena-record-tools",
+    "milena-tool-base",
+    "milena-operations",
+    "milena-fields",
+    "milena-schema",
+    "milena-admin",
+    "milena-http",
+    "milena-client",
+    "milena-security",
+    "milena-protocol",
+    "milena-config",
+];
 const LIBRARIES: &[&str] =
     &["milena-schema", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
 const EVERYTHING: &[&str] = &[

@@ -159,7 +159,15 @@ def stored_copies(site: Site) -> None:
 
 
 def last_value(site: Site, bootstrap: str) -> dict[str, Any]:
-    return dict(json.loads(site.values(bootstrap, BUSY_TOPIC)[-1]))
+    values: list[str] = []
+
+    def has_read() -> bool:
+        values[:] = site.values(bootstrap, BUSY_TOPIC)
+        return bool(values)
+
+    # A broker that is still starting returns nothing.
+    until(f"a record of {BUSY_TOPIC}", has_read)
+    return dict(json.loads(values[-1]))
 
 
 def stored_backlog_record(site: Site) -> None:

@@ -1,12 +1,12 @@
 //! The list of tools.
 
+use std::pin::Pin;
 use std::sync::OnceLock;
 
-use clap::Command;
-use milena_record_tools as records;
-use milena_tool_base::program::Program;
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches};
 
-use crate::failure::Report;
+use crate::context::Context;
+use crate::failure::{Failure, Report, Result};
 use crate::{commands, syntax};
 
 /// Kafka's scripts that the binary's own `server` and `storage` commands implement.
@@ -14,6 +14,8 @@ pub(crate) const SERVER_START: &str = "kafka-server-start";
 pub(crate) const STORAGE: &str = "kafka-storage";
 /// Kafka's scripts that are subcommands of the binary under the same names.
 pub(crate) const CONNECT: [&str; 3] = ["connect-standalone", "connect-distributed", "connect-mirror-maker"];
+
+type Running<'a> = Pin<Box<dyn Future<Output = Result<()>> + 'a>>;
 
 /// What `--help` does in one of Kafka's tools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,19 +32,29 @@ pub(crate) struct Tool {
     pub(crate) kafka_name: Option<&'static str>,
     pub(crate) help: Help,
     pub(crate) report: Report,
-    pub(crate) program: &'static Program,
+    pub(crate) command: fn() -> Command,
+    pub(crate) run: for<'a> fn(&'a ArgMatches, &'a mut Context) -> Running<'a>,
 }
 
-/// The first argument is a module of `commands`, or a tool of `records`.
 macro_rules! tool {
-    ($($tool:ident)::+, $name:literal, $kafka_name:expr, $help:ident) => {
-        tool!($($tool)::+, $name, $kafka_name, $help, Report::Stderr)
-    };
-    (records::$tool:ident, $name:literal, $kafka_name:expr, $help:ident, $report:expr) => {
-        Tool { name: $name, kafka_name: $kafka_name, help: Help::$help, report: $report, program: &records::$tool }
+    ($module:ident, $name:literal, $kafka_name:expr, $help:ident) => {
+        tool!($module, $name, $kafka_name, $help, Report::Stderr)
     };
     ($module:ident, $name:literal, $kafka_name:expr, $help:ident, $report:expr) => {
-        Tool { name: $name, kafka_name: $kafka_name, help: Help::$help, report: $report, program: &program!(commands::$module) }
+        Tool {
+            name: $name,
+            kafka_name: $kafka_name,
+            help: Help::$help,
+            report: $report,
+            command: commands::$module::Arguments::command,
+            run: |matches, context| {
+                Box::pin(async move {
+                    let arguments =
+                        commands::$module::Arguments::from_arg_matches(matches).map_err(|error| Failure::Usage(error.to_string()))?;
+                    commands::$module::run(arguments, context).await
+                })
+            },
+        }
     };
 }
 
@@ -54,14 +66,14 @@ const fn stdout(prefix: &'static str, exit_code: u8) -> Report {
 pub(crate) const TOOLS: &[Tool] = &[
     tool!(server_stop, "server-stop", Some("kafka-server-stop"), Succeeds),
     tool!(topics, "topics", Some("kafka-topics"), Fails, stdout("Error while executing topic command : ", 1)),
-    tool!(records::CONSOLE_PRODUCER, "produce", Some("kafka-console-producer"), Fails),
-    tool!(records::CONSOLE_CONSUMER, "consume", Some("kafka-console-consumer"), Fails),
-    tool!(records::CONSOLE_SHARE_CONSUMER, "share-consume", Some("kafka-console-share-consumer"), Fails),
+    tool!(console_producer, "produce", Some("kafka-console-producer"), Fails),
+    tool!(console_consumer, "consume", Some("kafka-console-consumer"), Fails),
+    tool!(console_share_consumer, "share-consume", Some("kafka-console-share-consumer"), Fails),
     tool!(share_groups, "share-groups", Some("kafka-share-groups"), Fails, stdout("\nError: Executing share group command failed due to ", 0)),
-    tool!(records::DEAD_LETTERS, "dead-letters", None, Succeeds),
-    tool!(records::DELETED_TOPICS, "deleted-topics", None, Succeeds),
+    tool!(dead_letters, "dead-letters", None, Succeeds),
+    tool!(deleted_topics, "deleted-topics", None, Succeeds),
     tool!(apply, "apply", None, Succeeds),
-    tool!(records::AUDIT, "audit", None, Succeeds),
+    tool!(audit, "audit", None, Succeeds),
     tool!(consumer_groups, "consumer-groups", Some("kafka-consumer-groups"), Fails, stdout("\nError: ", 0)),
     tool!(groups, "groups", Some("kafka-groups"), Fails, stdout("Error while executing groups command : ", 1)),
     tool!(streams_groups, "streams-groups", Some("kafka-streams-groups"), Fails, stdout("\nError: Executing streams group command failed due to ", 1)),
@@ -81,19 +93,19 @@ pub(crate) const TOOLS: &[Tool] = &[
     tool!(leader_election, "elect", Some("kafka-leader-election"), Fails),
     tool!(log_dirs, "log-dirs", Some("kafka-log-dirs"), Fails),
     tool!(cluster, "cluster", Some("kafka-cluster"), Succeeds),
-    tool!(records::LINK, "link", None, Succeeds),
+    tool!(link, "link", None, Succeeds),
     tool!(metadata_quorum, "quorum", Some("kafka-metadata-quorum"), Succeeds),
     tool!(features, "features", Some("kafka-features"), Succeeds),
     tool!(api_versions, "api-versions", Some("kafka-broker-api-versions"), Fails),
     tool!(client_metrics, "client-metrics", Some("kafka-client-metrics"), Fails, stdout("Error while executing client metrics command : ", 1)),
-    tool!(records::DUMP_LOG, "dump-log", Some("kafka-dump-log"), Fails),
-    tool!(records::PRODUCER_PERF, "producer-perf", Some("kafka-producer-perf-test"), Succeeds),
-    tool!(records::CONSUMER_PERF, "consumer-perf", Some("kafka-consumer-perf-test"), Fails),
-    tool!(records::SHARE_CONSUMER_PERF, "share-consumer-perf", Some("kafka-share-consumer-perf-test"), Fails),
-    tool!(records::E2E_LATENCY, "latency", Some("kafka-e2e-latency"), Fails),
-    tool!(records::VERIFIABLE_PRODUCER, "verifiable-producer", Some("kafka-verifiable-producer"), Succeeds),
-    tool!(records::VERIFIABLE_CONSUMER, "verifiable-consumer", Some("kafka-verifiable-consumer"), Succeeds),
-    tool!(records::REPLICA_VERIFICATION, "replica-verification", Some("kafka-replica-verification"), Fails),
+    tool!(dump_log, "dump-log", Some("kafka-dump-log"), Fails),
+    tool!(producer_perf, "producer-perf", Some("kafka-producer-perf-test"), Succeeds),
+    tool!(consumer_perf, "consumer-perf", Some("kafka-consumer-perf-test"), Fails),
+    tool!(share_consumer_perf, "share-consumer-perf", Some("kafka-share-consumer-perf-test"), Fails),
+    tool!(e2e_latency, "latency", Some("kafka-e2e-latency"), Fails),
+    tool!(verifiable_producer, "verifiable-producer", Some("kafka-verifiable-producer"), Succeeds),
+    tool!(verifiable_consumer, "verifiable-consumer", Some("kafka-verifiable-consumer"), Succeeds),
+    tool!(replica_verification, "replica-verification", Some("kafka-replica-verification"), Fails),
     tool!(clients, "clients", None, Succeeds),
     tool!(doctor, "doctor", None, Succeeds),
     tool!(profile, "profile", None, Succeeds),
@@ -114,7 +126,7 @@ impl Tool {
 
     /// The parser of the flags that this tool has under every name.
     pub(crate) fn parser(&self, name: &'static str) -> Command {
-        let command = (self.program.command)().name(name).version(env!("CARGO_PKG_VERSION")).max_term_width(120);
+        let command = (self.command)().name(name).version(env!("CARGO_PKG_VERSION")).max_term_width(120);
         command.mut_args(|option| {
             let takes_values = option.get_action().takes_values() && option.get_num_args().is_none_or(|count| count.takes_values());
             option.allow_negative_numbers(takes_values)

@@ -133,7 +133,7 @@ fn run(tool: &Tool, parser: Command, arguments: &[OsString], mut context: Contex
     // The worker keeps heartbeats and signals going while the tool blocks on standard output.
     let result = match tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build() {
         Ok(runtime) => {
-            let result = runtime.block_on((tool.program.run)(&matches, &mut context));
+            let result = runtime.block_on((tool.run)(&matches, &mut context));
             // A DNS lookup cannot be cancelled, and must not delay the exit.
             runtime.shutdown_background();
             result

@@ -5,26 +5,39 @@
 //! server has a default. It also has the short forms of `syntax` and the saved addresses of `profile`. Kafka's flags and regular
 //! output are the same in both.
 //!
-//! A release build does not optimize this crate, so a tool that handles records belongs in `milena_record_tools`.
+//! Invariants
+//! - T1: a flag either takes effect or is reported. `arguments::Actions` rejects flags that the chosen action does not use.
+//! - T2: a failed write to standard output is reported and never panics, so tools print through `context::Context`.
 //!
-//! Reading order: `dispatch`, `catalog`, `milena_tool_base`; then one module per tool in `commands`.
+//! Reading order: `dispatch`, `catalog`, `context`, `failure`, `connect`; then one module per tool in `commands`.
 //! The broker and `storage` are not here: `dispatch` hands their command lines back to the binary.
 
 #[macro_use]
-extern crate milena_tool_base;
+mod context;
 
+mod arguments;
 mod catalog;
 mod commands;
+mod connect;
 mod declared;
 mod dispatch;
+mod failure;
+mod files;
+mod latency;
 mod listing;
+mod pace;
 mod password;
+mod plans;
+mod probe;
+mod profile;
+mod progress;
+mod schemas;
+mod signals;
 mod syntax;
+mod table;
+mod time;
 
 use milena_admin::{records, units};
-use milena_tool_base::{
-    arguments, connect, context, failure, files, group_type, plans, probe, profile, progress, schemas, signals, table, time,
-};
 
 pub use connect::{OptionsError, Target, client_options, is_service_option};
 pub use declared::{DeclarationError, DeclaredTopic};

@@ -60,9 +60,20 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("milena-reports", &["milena-client", "milena-config", "milena-protocol"]),
     ("milena-admin", &["milena-reports", "milena-client", "milena-config", "milena-protocol"]),
     ("milena-operations", &["milena-admin", "milena-engine", "milena-fields", "milena-client", "milena-config"]),
-    ("milena-tool-base", TOOLS),
-    ("milena-record-tools", TOOLS),
-    ("milena-tools", TOOLS),
+    (
+        "milena-tools",
+        &[
+            "milena-operations",
+            "milena-fields",
+            "milena-schema",
+            "milena-admin",
+            "milena-http",
+            "milena-client",
+            "milena-security",
+            "milena-protocol",
+            "milena-config",
+        ],
+    ),
     ("milena-streams", LIBRARIES),
     ("milena-connect-api", &["milena-client", "milena-config"]),
     ("milena-connect-database", &["milena-client", "milena-connect-api", "milena-security"]),
@@ -107,19 +118,6 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-const TOOLS: &[&str] = &[
-    "milena-record-tools",
-    "milena-tool-base",
-    "milena-operations",
-    "milena-fields",
-    "milena-schema",
-    "milena-admin",
-    "milena-http",
-    "milena-client",
-    "milena-security",
-    "milena-protocol",
-    "milena-config",
-];
 const LIBRARIES: &[&str] =
     &["milena-schema", "milena-client", "milena-security", "milena-http", "milena-protocol", "milena-os", "milena-config"];
 const EVERYTHING: &[&str] = &[

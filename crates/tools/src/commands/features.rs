@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use milena_client::admin::{Admin, FeatureUpdate, FeatureUpgradeType};
-use milena_config::releases::{self};
+use milena_config::releases::{self, NotKnown};
 use milena_protocol::ErrorCode;
 use milena_support::CollectByInsert;
 use serde_json::json;
@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::arguments::Output;
 use crate::connect::ControllerConnection;
 use crate::context::{Context, Mode};
-use crate::failure::{Result, rejected, usage};
+use crate::failure::{Failure, Result, rejected, usage};
 
 const METADATA_VERSION: &str = "metadata.version";
 const KRAFT_VERSION: &str = "kraft.version";
@@ -93,6 +93,12 @@ enum Verb {
     Upgrade,
     Downgrade,
     Disable,
+}
+
+impl From<NotKnown> for Failure {
+    fn from(error: NotKnown) -> Self {
+        Self::Rejected(error.to_string())
+    }
 }
 
 pub(crate) async fn run(Arguments { connection, command }: Arguments, context: &mut Context) -> Result<()> {

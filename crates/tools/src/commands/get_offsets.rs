@@ -7,8 +7,6 @@ use milena_client::admin::OffsetSpec;
 use regex::Regex;
 use serde_json::json;
 
-use milena_tool_base::offset_spec::offset_spec;
-
 use crate::arguments::{Output, integers, topic_pattern};
 use crate::connect::Connection;
 use crate::context::Context;
@@ -73,6 +71,20 @@ pub(crate) async fn run(arguments: Arguments, context: &mut Context) -> Result<(
         context.json(&documents.into());
     }
     if skipped.is_empty() { Ok(()) } else { Err(Failure::Partial(format!("some offsets are missing:\n  {}", skipped.join("\n  ")))) }
+}
+
+pub(super) fn offset_spec(text: &str) -> std::result::Result<OffsetSpec, &'static str> {
+    Ok(match text {
+        "-1" | "latest" => OffsetSpec::Latest,
+        "-2" | "earliest" => OffsetSpec::Earliest,
+        "-3" | "max-timestamp" => OffsetSpec::MaxTimestamp,
+        "-4" | "earliest-local" => OffsetSpec::EarliestLocal,
+        "-5" | "latest-tiered" => OffsetSpec::LatestTiered,
+        "-6" | "earliest-pending-upload" => OffsetSpec::EarliestPendingUpload,
+        _ => OffsetSpec::Timestamp(
+            text.parse().ok().filter(|ms| *ms >= 0).ok_or("expected milliseconds since the epoch, earliest or latest")?,
+        ),
+    })
 }
 
 fn rules(arguments: &Arguments) -> Result<Vec<(Regex, Range<i64>)>> {

@@ -1,17 +1,41 @@
 //! Declared schemas: for each subject a file, its references and a compatibility level.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use milena_config::broker::REGISTRY_COMPATIBILITY_LEVEL;
 
 use super::access::{checked_name, members};
 use super::document::{Entry, Fault, Node};
-pub(crate) use crate::schemas::declared::{DeclaredReference, DeclaredSchema, DeclaredSchemas};
 
 const FORMATS: [&str; 3] = ["avro", "protobuf", "json"];
 const KEYS: &str = "file, format, references, import_path or compatibility";
 const REFERENCE_EXAMPLE: &str = r#"references = [{ name = "acme.Money", subject = "money", version = 1 }]"#;
+
+/// By subject.
+pub(crate) type DeclaredSchemas = BTreeMap<String, DeclaredSchema>;
+
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct DeclaredSchema {
+    /// Such as `shop.toml:12`.
+    pub(crate) origin: String,
+    /// `None` if only the level is declared.
+    pub(crate) file: Option<PathBuf>,
+    pub(crate) format: Option<String>,
+    pub(crate) references: Vec<DeclaredReference>,
+    /// The directories with the imports of a `.proto` file.
+    pub(crate) import_path: Vec<PathBuf>,
+    /// In capitals.
+    pub(crate) compatibility: Option<String>,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct DeclaredReference {
+    pub(crate) name: String,
+    pub(crate) subject: String,
+    /// `None` for the declared file of the subject, or else its latest version.
+    pub(crate) version: Option<i32>,
+}
 
 pub(super) fn parse(section: &Entry, origin: &dyn Fn(usize) -> String) -> Result<DeclaredSchemas, Fault> {
     let mut schemas = DeclaredSchemas::new();
@@ -20,28 +44,37 @@ pub(super) fn parse(section: &Entry, origin: &dyn Fn(usize) -> String) -> Result
         if subject.starts_with(":.") && (subject.ends_with(':') || subject.matches(':').count() < 2) {
             return Err(table.fault(format!("{subject:?} is a context, and not a subject")));
         }
-        schemas.insert(subject.to_owned(), schema(table, origin(table.position))?);
+        schemas.insert(subject.to_owned(), DeclaredSchema::parse(table, origin(table.position))?);
     }
     Ok(schemas)
 }
 
-fn schema(table: &Entry, origin: String) -> Result<DeclaredSchema, Fault> {
-    let mut schema = DeclaredSchema { origin, ..DeclaredSchema::default() };
-    for entry in members(table, &format!("[schemas.SUBJECT], with {KEYS}"))? {
-        match entry.key.as_str() {
-            "file" => schema.file = Some(one(entry)?.into()),
-            "format" => schema.format = Some(format(entry)?),
-            "references" => schema.references = references(entry)?,
-            "import_path" => schema.import_path = entry.texts()?.iter().map(PathBuf::from).collect(),
-            "compatibility" => schema.compatibility = Some(level(entry)?),
-            other => return Err(entry.fault(format!("unknown key `{other}`; expected {KEYS}; quote a subject that has dots"))),
+impl DeclaredSchema {
+    /// Makes the relative paths start at `directory`.
+    pub(super) fn start_paths_at(&mut self, directory: &Path) {
+        for path in self.file.iter_mut().chain(&mut self.import_path) {
+            *path = directory.join(&path);
         }
     }
-    let describes_file = schema.format.is_some() || !schema.references.is_empty() || !schema.import_path.is_empty();
-    if schema.file.is_none() && (describes_file || schema.compatibility.is_none()) {
-        return Err(table.fault(r#"the subject needs a file, as in file = "order.avsc""#.to_owned()));
+
+    fn parse(table: &Entry, origin: String) -> Result<Self, Fault> {
+        let mut schema = Self { origin, ..Self::default() };
+        for entry in members(table, &format!("[schemas.SUBJECT], with {KEYS}"))? {
+            match entry.key.as_str() {
+                "file" => schema.file = Some(one(entry)?.into()),
+                "format" => schema.format = Some(format(entry)?),
+                "references" => schema.references = references(entry)?,
+                "import_path" => schema.import_path = entry.texts()?.iter().map(PathBuf::from).collect(),
+                "compatibility" => schema.compatibility = Some(level(entry)?),
+                other => return Err(entry.fault(format!("unknown key `{other}`; expected {KEYS}; quote a subject that has dots"))),
+            }
+        }
+        let describes_file = schema.format.is_some() || !schema.references.is_empty() || !schema.import_path.is_empty();
+        if schema.file.is_none() && (describes_file || schema.compatibility.is_none()) {
+            return Err(table.fault(r#"the subject needs a file, as in file = "order.avsc""#.to_owned()));
+        }
+        Ok(schema)
     }
-    Ok(schema)
 }
 
 fn one(entry: &Entry) -> Result<&str, Fault> {

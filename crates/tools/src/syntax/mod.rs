@@ -12,7 +12,7 @@ pub(crate) mod words;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::commands::{consumer_groups, groups, topics};
+use crate::commands::{console_consumer, console_producer, console_share_consumer, consumer_groups, groups, topics};
 
 const PROFILE: &str = "profile";
 const BOOTSTRAP_HELP: &str = "Brokers to connect to [default: the profile's, or localhost:9092]";
@@ -24,9 +24,9 @@ pub(crate) fn extend(name: &str, command: Command) -> Command {
     let command = if name == "consumer-groups" { consumer_groups::extend(command) } else { command };
     match name {
         "topics" => topics::extend(command),
-        "consume" => milena_record_tools::extend_consume(command),
-        "produce" => milena_record_tools::extend_produce(command),
-        "share-consume" => milena_record_tools::extend_share_consume(command),
+        "consume" => console_consumer::extend(command),
+        "produce" => console_producer::extend(command),
+        "share-consume" => console_share_consumer::extend(command),
         "groups" => groups::extend(command)
             .override_usage("milena groups list [OPTIONS]\n       milena groups <describe|delete> GROUP... [OPTIONS]"),
         "consumer-groups" | "share-groups" | "streams-groups" => command.override_usage(format!(

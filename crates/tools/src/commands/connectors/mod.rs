@@ -19,6 +19,9 @@ use crate::failure::{Result, usage};
 use crate::files;
 use crate::plans;
 
+/// The client options with this prefix name a worker and its login.
+pub(crate) const OPTION_PREFIX: &str = "connect.";
+
 /// List, create, inspect, pause, restart and delete connectors.
 #[derive(Debug, clap::Parser)]
 #[command(after_help = "Examples:\n  milena connectors list\n  milena connectors create archive.json\n  milena connectors show archive")]

@@ -13,7 +13,7 @@ use milena_support::CollectByInsert;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::connect::CONNECT_OPTION_PREFIX;
+use super::OPTION_PREFIX;
 use crate::connect::Settings;
 use crate::context::Context;
 use crate::failure::{Failure, Result, rejected, usage};
@@ -38,7 +38,7 @@ impl Worker {
     /// The worker at `given`, which is the value of `flag`, or else that of the client options.
     pub(crate) fn new(flag: &'static str, given: Option<&str>, settings: &Settings, context: &mut Context) -> Result<Self> {
         let known = [URL, USERNAME, PASSWORD, CA];
-        if let Some((name, _)) = settings.iter().find(|(name, _)| name.starts_with(CONNECT_OPTION_PREFIX) && !known.contains(name)) {
+        if let Some((name, _)) = settings.iter().find(|(name, _)| name.starts_with(OPTION_PREFIX) && !known.contains(name)) {
             return usage(format!("unknown option {name}; use {}", known.join(", ")));
         }
         let url = match given.or(settings.get(URL)) {

@@ -16,11 +16,11 @@ use milena_operations::changes::groups;
 use milena_support::CollectByInsert;
 use serde_json::json;
 
+use super::group_type::{self, GroupType};
 use crate::arguments::{ActionTable, Actions, Output, integers, join, part_was, regex_problem};
 use crate::connect::Connection;
 use crate::context::Context;
 use crate::failure::{Failure, Result, usage};
-use crate::group_type::{self, GroupType};
 use crate::plans;
 use crate::table::Table;
 

@@ -13,9 +13,9 @@ use serde_json::json;
 
 use super::{Arguments, TopicChoice};
 use crate::arguments::{join, part_was};
+use crate::commands::group_type::{self, GroupType};
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, rejected, usage};
-use crate::group_type::{self, GroupType};
 use crate::table::{Table, or_dash};
 use crate::{files, time};
 

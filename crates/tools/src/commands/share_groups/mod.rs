@@ -11,11 +11,11 @@ use milena_support::CollectByInsert;
 use serde_json::json;
 
 use super::consumer_groups::choices;
+use super::group_type::{self, GroupType};
 use crate::arguments::{ActionTable, Actions, Output, part_was};
 use crate::connect::Connection;
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, usage};
-use crate::group_type::{self, GroupType};
 use crate::table::Table;
 
 const STATES: [&str; 3] = ["Dead", "Empty", "Stable"];

@@ -10,9 +10,9 @@ use serde_json::json;
 use super::Arguments;
 use crate::commands::consumer_groups::reset::{chosen_partitions, planned_offsets};
 use crate::commands::consumer_groups::topic_choice;
+use crate::commands::group_type::{self, GroupType};
 use crate::context::{Context, Mode};
 use crate::failure::{Failure, Result, usage};
-use crate::group_type::{self, GroupType};
 use crate::table::Table;
 use crate::time;
 

@@ -159,14 +159,8 @@ def stored_copies(site: Site) -> None:
 
 
 def last_value(site: Site, bootstrap: str) -> dict[str, Any]:
-    values: list[str] = []
-
-    def has_read() -> bool:
-        values[:] = site.values(bootstrap, BUSY_TOPIC)
-        return bool(values)
-
     # A broker that is still starting returns nothing.
-    until(f"a record of {BUSY_TOPIC}", has_read)
+    values = until(f"a record of {BUSY_TOPIC}", lambda: site.values(bootstrap, BUSY_TOPIC))
     return dict(json.loads(values[-1]))
 
 
